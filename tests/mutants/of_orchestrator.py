@@ -170,7 +170,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "drained-stop-first",
         "what runs on a node drained start-first goes on until its replacement runs",
         "Fitness.leaves_late",
-        "            and node.spec.pyswarm.drain_order == START_FIRST\n        )\n",
+        "            and drains_start_first(node)\n        )\n",
         "            and False\n        )\n",
         f"{NODE_PLANS}::test_tasks_leave_a_drained_node_one_by_one_once_replacements_run",
     ),

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.tasks.progress.convergence import Display
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
 
 _POLL_S = 0.5
+#: Longer than the managers wait for a replacement, and than databases take to stop.
+STUCK_AFTER_S = 900.0
 
 
 class _Progress(NamedTuple):
@@ -36,7 +39,13 @@ class _Progress(NamedTuple):
     moved: int
     stopped: int
     obstacles: dict[str, str]
-    is_final: bool
+    #: What the drain still waits for, each after its rank.
+    awaited: list[tuple[int, str]]
+
+    @property
+    def is_final(self) -> bool:
+        """Whether the node is empty, and no replacement is being started."""
+        return not self.awaited
 
 
 def tasks_on(client: Client, node: Node) -> list[Task]:
@@ -50,26 +59,36 @@ def tasks_on(client: Client, node: Node) -> list[Task]:
 
 
 def wait_drained(client: Client, node_id: str, name: str, before: Sequence[Task], display: Display) -> None:
+    """Follows a drain until it ends, or until Ctrl-C."""
+    try:
+        follow_drain(client, node_id, name, before, display)
+    except KeyboardInterrupt:
+        display.say("Operation continuing in background.")
+        display.say(f"Use `pyswarm node ps {name}` to check progress.")
+
+
+def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task], display: Display) -> None:
     """Shows progress until the node is empty and every replacement runs or cannot start. Warns of the slots that
-    then run nowhere. ``before`` are the node's tasks from before the drain."""
+    then run nowhere. ``before`` are the node's tasks from before the drain. Raises CliError if it is stuck."""
     drained = {task["ID"]: task for task in before}
 
     def poll() -> _Progress:
         remaining = {task["ID"]: task for task in tasks_on(client, client.one("nodes", node_id))}
         drained.update(remaining)
-        return _progress(client, list(drained.values()), set(remaining))
+        return _progress(client, list(drained.values()), remaining)
 
-    try:
-        while not (progress := asked_again(poll, lambda text: display.set("manager", text))).is_final:
-            display.set(f"draining {name}", _summary(progress, len(drained)))
-            if progress.obstacles:
-                display.set("waiting", ": ".join(min(progress.obstacles.items())))
-            time.sleep(_POLL_S)
-    except KeyboardInterrupt:
-        display.say("Operation continuing in background.")
-        display.say(f"Use `pyswarm node ps {name}` to check progress.")
-        return
+    fewest, progressed_at_s = math.inf, time.monotonic()
+    while not (progress := asked_again(poll, lambda text: display.set("manager", text))).is_final:
+        display.set(f"draining {name}", _summary(progress, len(drained)))
+        display.set("waiting", awaited := min(progress.awaited)[1])
+        if len(progress.awaited) < fewest:
+            fewest, progressed_at_s = len(progress.awaited), time.monotonic()
+        elif time.monotonic() - progressed_at_s > STUCK_AFTER_S:
+            raise CliError(f"the drain of {name} is stuck at {awaited}; see 'pyswarm node ps {name}'")
+        time.sleep(_POLL_S)
     display.set(f"draining {name}", _summary(progress, len(drained)))
+    if fewest < math.inf:
+        display.set("waiting", "")
     warn(None, [f"{slot} runs nowhere: {reason}" for slot, reason in sorted(progress.obstacles.items())])
 
 
@@ -82,24 +101,35 @@ def _summary(progress: _Progress, total: int) -> str:
     return ", ".join(parts)
 
 
-def _progress(client: Client, drained: Sequence[Task], remaining: set[str]) -> _Progress:
-    moved = stopped = starting = 0
+def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, Task]) -> _Progress:
+    moved = stopped = 0
     obstacles: dict[str, str] = {}
+    awaited: list[tuple[int, str]] = []
     services = {service_id: _service(client, service_id) for service_id in {t["ServiceID"] for t in drained}}
     for task in drained:
         service_name, slots = services[task["ServiceID"]]
-        successors = _successors(task, slots.get(slot_of(task), ()))
-        if obstacle := _obstacle(successors):
-            obstacles[f"{service_name}.{slot_of(task)}"] = one_line(obstacle)
-        elif task["ID"] in remaining:
-            continue
+        slot, successors = f"{service_name}.{slot_of(task)}", _successors(task, slots.get(slot_of(task), ()))
+        if obstacle := one_line(_obstacle(successors)):
+            obstacles[slot] = obstacle
+        is_starting = bool(successors) and not obstacle and not _has_started(successors[-1])
+        if is_starting or task["ID"] in remaining:
+            rank, reason = _reason(remaining.get(task["ID"]), successors, obstacle)
+            awaited.append((rank, f"{slot}: {reason}"))
         elif not successors:
             stopped += 1
-        elif _has_started(successors[-1]):
+        elif not obstacle:
             moved += 1
-        else:
-            starting += 1
-    return _Progress(moved, stopped, obstacles, is_final=not remaining and not starting)
+    return _Progress(moved, stopped, obstacles, awaited)
+
+
+def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tuple[int, str]:
+    """Why a slot is waited for, after a rank that is lowest for what holds up the others."""
+    is_replaced = bool(successors) and _has_started(successors[-1])
+    if task is not None and (is_replaced or not is_wanted(task)):
+        return 2, "its task is stopping"
+    if obstacle:
+        return 0, obstacle
+    return (1, "its replacement is starting") if successors else (3, "its task stops after the others")
 
 
 def _service(client: Client, service_id: str) -> tuple[str, dict[str, list[Task]]]:

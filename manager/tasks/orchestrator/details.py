@@ -45,3 +45,8 @@ def end_of(task: Task) -> str:
 def _differing(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:
     names = [name for name in old.__struct_fields__ if getattr(old, name) != getattr(new, name)]
     return [docker_name(name) for name in names]
+
+
+def times(count: int) -> str:
+    """How often, in words."""
+    return {1: "once", 2: "twice"}.get(count, f"{count} times")

@@ -3,15 +3,16 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from pyswarm.common.docker.image_volumes import added_volumes
+from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
 from pyswarm.manager.resources.volumes.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator.drain import drains_start_first
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import ResourceFilter, is_platform
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import platforms_of, requirements_of
 
-START_FIRST = "start-first"
 _NOTHING = Resources()
 
 
@@ -138,9 +139,7 @@ class Fitness:
             and not self.late_refusal
             and not added_volumes(task.spec)
             and task.status.state is TaskState.RUNNING
-            and node.status.state is not NodeState.DOWN
-            and node.spec.availability is NodeAvailability.DRAIN
-            and node.spec.pyswarm.drain_order == START_FIRST
+            and drains_start_first(node)
         )
 
     def is_open(self, node: Node | None) -> bool:

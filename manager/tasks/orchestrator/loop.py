@@ -20,6 +20,7 @@ from pyswarm.manager.resources.volumes.sidecars import owner_name, same_stack
 from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, View
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, RollBack, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
+from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, listens, waits_for
@@ -214,7 +215,16 @@ class Orchestrator(StoreLoop):
         if not waiting and not is_gated(service):
             waiting = waits_for_versions(view, service)
         plan = partial(
-            plan_service, service, tasks, nodes, now_s, waiting, evicted, since_s, is_upgraded=self._is_upgraded()
+            plan_service,
+            service,
+            tasks,
+            nodes,
+            now_s,
+            waiting,
+            evicted,
+            since_s,
+            is_upgraded=self._is_upgraded(),
+            emptying=_emptying(view, nodes, now_s),
         )
         if max(len(tasks), service.spec.replicas, service.spec.completions) <= LARGE_SERVICE_TASKS:
             return plan()
@@ -246,7 +256,15 @@ class Orchestrator(StoreLoop):
                 nodes[key] = node
         now_s, since_s = self._times()
         return plan_touched(
-            service, keys, tasks, nodes, now_s, self._evicted(), since_s, is_upgraded=self._is_upgraded()
+            service,
+            keys,
+            tasks,
+            nodes,
+            now_s,
+            self._evicted(),
+            since_s,
+            is_upgraded=self._is_upgraded(),
+            emptying=_emptying(view, nodes, now_s),
         )
 
     def _is_upgraded(self) -> bool:
@@ -342,6 +360,11 @@ def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
         return {node.id: node for node in view.nodes.values()}
     task_nodes: Mapping[str, Node | None] = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
     return {node_id: node for node_id, node in task_nodes.items() if node is not None}
+
+
+def _emptying(view: View, nodes: Mapping[str, Node], now_s: float) -> frozenset[str]:
+    drained = (node.id for node in nodes.values() if drains_start_first(node))
+    return frozenset(each for each in drained if is_leaving(view.tasks.by_node(each), view.services.get, now_s))
 
 
 def _is_down(node: Node | None) -> bool:

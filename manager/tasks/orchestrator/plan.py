@@ -26,13 +26,15 @@ def plan_service(
     leading_since_s: float = 0.0,
     *,
     is_upgraded: bool = False,
+    emptying: Collection[str] = frozenset(),
 ) -> Plan:
     """The steps that bring the service closer to its spec; none when it is as it should be.
 
     ``nodes`` are the nodes of its tasks, or all nodes for a global service and for one with a maximum per node.
     ``waits_for`` says for which other services its new tasks, or only its update, are held. ``overbooked`` are
     tasks whose node became too small. ``leading_since_s`` is when this leader took over, by its own clock.
-    ``is_upgraded`` says that all managers can store format 3.
+    ``is_upgraded`` says that all managers can store format 3. ``emptying`` are the nodes whose tasks with data
+    stay until the others have left.
     """
     if service.stopped is not None:
         return plan_stopped(service, service.stopped, tasks)
@@ -40,7 +42,7 @@ def plan_service(
         return Plan((Step(service, (act.MeetDependencies(),)),))
     if steps := plan_domain_port(service, tasks, nodes):
         return Plan(steps)
-    planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded)
+    planning = PlanContext(service, nodes, now_s, waits_for, overbooked, leading_since_s, is_upgraded, emptying)
     if (status := service.job_status) is not None and status.schedule is not None:
         return plan_scheduled(planning, status, status.schedule, tasks)
     if planning.is_job:
@@ -58,12 +60,13 @@ def plan_touched(
     leading_since_s: float = 0.0,
     *,
     is_upgraded: bool = False,
+    emptying: Collection[str] = frozenset(),
 ) -> Plan | None:
     """The plan for a service whose last plan was calm. ``touched`` are the slots in which something happened
     since, ``tasks`` all of their tasks. Returns None if the whole service has to be planned."""
     if service.spec.mode.is_job or is_gated(service) or service.stopped is not None:
         return None
-    planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded)
+    planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded, emptying)
     if has_new_crash(planning, tasks):
         return None
     if service.spec.mode.is_global:

@@ -12,6 +12,7 @@ from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.capacity import count_room
+from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, patience_s
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED, move_among
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of, is_active
 from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, Slot, grouped, steps_of
@@ -89,6 +90,8 @@ def _make_room(planning: PlanContext, slots: Sequence[Slot]) -> None:
 def _leave_drained(planning: PlanContext, slots: Sequence[Slot]) -> None:
     """Starts replacements for tasks on nodes that are drained start-first, as many at once as the service's
     updates replace."""
+    for slot in slots:
+        _limit_wait(planning, slot)
     waiting = [slot for slot in slots if slot.waits_to_leave]
     busy = sum(1 for slot in slots if slot.leaving and not slot.waits_to_leave)
     capacity = config_of(planning.service).parallelism or len(waiting) + busy
@@ -97,6 +100,18 @@ def _leave_drained(planning: PlanContext, slots: Sequence[Slot]) -> None:
             for task in list(slot.leaving):
                 slot.stop(task, f"{act.NODE_DRAINED} ({NO_ROOM})", planning.node_name(task))
         slot.create(act.NODE_DRAINED)
+
+
+def _limit_wait(planning: PlanContext, slot: Slot) -> None:
+    """Stops a task on a drained node if its replacement does not start."""
+    for old in list(slot.leaving):
+        for new in [task for task in slot.wanted if task not in slot.leaving][:1]:
+            due_s = planning.past_s(new.created_at) + patience_s(planning.service, old, new)
+            if planning.now_s >= due_s:
+                slot.stop(old, f"{act.NODE_DRAINED} ({NOT_REPLACED})", planning.node_name(old))
+            else:
+                # The scheduler's refusal causes no plan.
+                planning.wake_at(due_s if new.is_placed else min(due_s, planning.now_s + POLL_S))
 
 
 def _fill(planning: PlanContext, slots: dict[int, Slot], missing: int) -> None:

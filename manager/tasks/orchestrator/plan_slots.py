@@ -19,8 +19,9 @@ from pyswarm.common.types import (
 from pyswarm.manager.resources.volumes.mounts import finds_data
 from pyswarm.manager.store.state.taskhistory import told_to_end_at
 from pyswarm.manager.tasks.orchestrator import actions as act
+from pyswarm.manager.tasks.orchestrator import drain
 from pyswarm.manager.tasks.orchestrator.capacity import Capacity
-from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of
+from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.move import move_among
@@ -47,10 +48,12 @@ class PlanContext:
         overbooked: Collection[str] = frozenset(),
         leading_since_s: float = 0.0,
         is_upgraded: bool = False,
+        emptying: Collection[str] = frozenset(),
     ) -> None:
         self.service = service
         #: Whether all managers can store format 3.
         self.is_upgraded = is_upgraded
+        self.emptying = emptying
         self.fitness = Fitness(service, nodes, overbooked)
         self.is_job = service.spec.mode.is_job
         #: The desired state of a task that is not held.
@@ -346,6 +349,8 @@ class Slot:
                 self.stop(task, act.COMPLETED)
             elif self._planning.fitness.leaves_late(task):
                 self.leaving.append(task)
+            elif task.node_id in self._planning.emptying and drain.stops_last(self._planning.service, task):
+                self._planning.wake_at(self._planning.now_s + drain.POLL_S)
             elif lost := self._planning.fitness.lost_because(task):
                 why = lost
                 detail = f"task {task.id} on {self._planning.node_name(task)}"
@@ -465,7 +470,7 @@ class Slot:
         if policy.max_attempts:
             attempts = self._restarts((policy.window_ns or 0) / SECOND_NS)
             if attempts >= policy.max_attempts:
-                return f"restarted {_times(attempts)} already"
+                return f"restarted {times(attempts)} already"
         return ""
 
     def _restarts(self, window_s: float = 0.0) -> int:
@@ -478,10 +483,6 @@ class Slot:
             return sum(1 for t in restarted if 0 <= (now - t.created_at).total_seconds() <= window_s)
         # Each task has the number so far, as most records of earlier restarts are deleted by now.
         return max((t.restarts for t in clean), default=0)
-
-
-def _times(count: int) -> str:
-    return {1: "once", 2: "twice"}.get(count, f"{count} times")
 
 
 def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:

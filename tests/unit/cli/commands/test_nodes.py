@@ -219,6 +219,7 @@ def test_the_wait_for_a_drained_node_shows_what_moved_and_what_holds_the_rest(ra
         "draining h2: 0 of 2 tasks moved",
         "waiting: web.3: no suitable node",
         "draining h2: 1 of 2 tasks moved",
+        "waiting: web.3: its replacement is starting",
         "draining h2: 2 of 2 tasks moved",
     ]
 
@@ -261,6 +262,7 @@ def test_the_wait_for_a_drained_node_goes_on_after_an_election(ran: Callable[...
             "manager: no answer, trying again",
             "manager: answers again",
             "draining h2: 0 of 1 tasks moved",
+            "waiting: web.3: its task is stopping",
             "draining h2: 1 of 1 tasks moved",
         ],
     )
@@ -277,6 +279,7 @@ def test_the_wait_for_a_drained_node_includes_tasks_of_removed_services(ran: Cal
         "draining h2: 0 of 2 tasks moved",
         "waiting: web.3: no suitable node",
         "draining h2: 0 of 2 tasks moved, 1 stopped",
+        "waiting: web.3: its task is stopping",
         "draining h2: 1 of 2 tasks moved, 1 stopped",
     ]
 

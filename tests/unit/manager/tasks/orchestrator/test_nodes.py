@@ -31,6 +31,7 @@ from pyswarm.common.types import (
     VolumeOptions,
     timestamp,
 )
+from pyswarm.manager.tasks.orchestrator import drain
 from pyswarm.manager.tasks.orchestrator.actions import OrphanTask
 from pyswarm.manager.tasks.orchestrator.fitness import overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_service, plan_touched
@@ -350,3 +351,40 @@ def test_planning_slots_of_a_calm_service_gives_the_same_plan(data: st.DataObjec
         assert (part.steps, part.wake_at_s) == (whole.steps, whole.wake_at_s)
     else:
         assert not whole.calm
+
+
+def test_a_task_with_data_stops_after_those_without() -> None:
+    database, web = with_mount(Mount(type="volume", source="data", target="/d")), service_of(THREE)
+    data = task_of(database, "db", 1)
+    held = plan_service(database, [data], NODES, NOW_S, emptying={"n1"})
+    assert (summary(held), held.wake_at_s) == ([], NOW_S + drain.POLL_S)
+
+    assert not drain.is_leaving([data], lambda _id: database, NOW_S)
+    serving = task_of(web, "web", 1)
+    stopping = replace(serving, desired_state=TaskState.SHUTDOWN, updated_at=timestamp(NOW_S))
+    assert drain.is_leaving([serving], lambda _id: web, NOW_S + 3600)
+    assert drain.is_leaving([stopping], lambda _id: web, NOW_S + 5)
+    assert not drain.is_leaving([stopping], lambda _id: web, NOW_S + 3600), "it hangs"
+    assert not drain.is_leaving([task_of(web, "web", 1, "shutdown")], lambda _id: web, NOW_S)
+
+
+@pytest.mark.parametrize(
+    ("node_id", "status", "restarts", "patience_s"),
+    [
+        ("", TaskStatus(state=TaskState.PENDING, err="no suitable node (1 node not available)"), 0, 10),
+        ("n2", TaskStatus(state=TaskState.STARTING), 9, 600),
+        ("n2", TaskStatus(state=TaskState.STARTING), 10, 0),
+    ],
+)
+def test_a_drain_stops_a_task_whose_replacement_does_not_start(
+    node_id: str, status: TaskStatus, restarts: int, patience_s: int
+) -> None:
+    service = service_of(mode_of("replicated", 1))
+    new = task_of(service, "new", 1, created_at=timestamp(NOW_S))
+    tasks = [task_of(service, "old", 1), replace(new, node_id=node_id, status=status, restarts=restarts)]
+    if patience_s:
+        early = plan_service(service, tasks, NODES, NOW_S + patience_s - 1)
+        assert (summary(early), early.wake_at_s) == ([], NOW_S + patience_s)
+    assert summary(plan_service(service, tasks, NODES, NOW_S + patience_s)) == [
+        ("change", "old", "shutdown", "node drained (its replacement does not start)")
+    ]
