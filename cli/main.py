@@ -44,6 +44,7 @@ _NODE = {
     "promote": Entry("commands.node.update", "promote", "Promote one or more nodes to manager in the swarm"),
     "ps": Entry("commands.node.commands", "ps", "List tasks running on one or more nodes"),
     "readmit": Entry("commands.node.update", "readmit", "Readmit a node whose certificate has expired"),
+    "reboot": Entry("provision.reboot", "reboot", "Reboot hosts over SSH, one at a time"),
     "rm": Entry("commands.node.commands", "rm", "Remove one or more nodes from the swarm", "remove"),
     "update": Entry("commands.node.update", "update", "Update a node"),
 }

@@ -21,6 +21,7 @@ from pyswarm.common.docker.labels import (
     PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
     PUBLIC_ADDR_LABEL,
+    REBOOT_LABEL,
     SCHEDULE_LABELS,
     SSH_LABEL,
 )
@@ -36,7 +37,7 @@ KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
     "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
     "container": _OF_CONTAINERS,
     "volume": tuple(setting.label for setting in SETTINGS),
-    "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, SSH_LABEL),
+    "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, REBOOT_LABEL, SSH_LABEL),
     "network": (),
     "secret": (),
     "config": (),

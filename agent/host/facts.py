@@ -14,6 +14,7 @@ from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
 from pyswarm.common.engine_support import with_cpuset
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.host_addresses import public_candidates
+from pyswarm.common.reboots import REBOOT_REQUIRED_FILE, with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -111,6 +112,7 @@ class HostFacts:
         )
         self._drbd = WatchedFact(clock, "whether this host has DRBD", find_drbd, DrbdSupport(), on_change)
         self._cpus = WatchedFact(clock, "this host's CPUs", lambda: asyncio.to_thread(cpuset_cpus), "", on_change)
+        self._reboot = WatchedFact(clock, "whether this host needs a reboot", _needs_reboot_now, False, on_change)
         self._shares = WatchedFact[dict[str, str]](
             clock, "this host's network file systems", lambda: asyncio.to_thread(_shares_now), {}, on_change
         )
@@ -137,6 +139,7 @@ class HostFacts:
             self._public_addrs.run(SLOW_POLL_INTERVAL_S),
             self._drbd.run(SLOW_POLL_INTERVAL_S),
             self._cpus.run(SLOW_POLL_INTERVAL_S),
+            self._reboot.run(SLOW_POLL_INTERVAL_S),
             self._shares.run(_SHARES_INTERVAL_S),
         )
 
@@ -149,6 +152,7 @@ class HostFacts:
             self._public_addrs,
             self._drbd,
             self._cpus,
+            self._reboot,
             self._shares,
         ):
             await watch.refresh()
@@ -157,7 +161,7 @@ class HostFacts:
         """``description`` with the facts seen last."""
         description = with_cpuset(with_drbd_support(description, self._drbd.seen), self._cpus.seen)
         return msgspec.structs.replace(
-            description,
+            with_reboot_required(description, self._reboot.seen),
             listening=self._ports.seen,
             routes=self._routes.seen,
             mtu=self._mtu.seen,
@@ -182,6 +186,10 @@ async def routes_now() -> tuple[HostRoute, ...]:
 
 async def _public_addrs_now() -> tuple[str, ...]:
     return public_candidates(await asyncio.to_thread(links))
+
+
+async def _needs_reboot_now() -> bool:
+    return await asyncio.to_thread(os.path.exists, REBOOT_REQUIRED_FILE)
 
 
 def _shares_now() -> dict[str, str]:

@@ -123,6 +123,9 @@ def status_lines(found: Any) -> list[str]:
     # Managers of release 0.3 report none of these.
     lines += _notice_lines(found.get("Unprotected", ()))
     lines += _open_port_lines(found.get("OpenPorts", ()))
+    if names := found.get("RebootRequired"):
+        lines += ["", *_wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")]
+        lines.append(escaped(f"  $ pyswarm node reboot {shlex.join(names)}"))
     if found.get("CanRebalance"):
         lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others"), "  $ pyswarm swarm rebalance"]
     return [*lines, "", escaped(found["HostLoss"])] if found.get("HostLoss") else lines

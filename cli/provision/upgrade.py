@@ -2,30 +2,24 @@
 
 from __future__ import annotations
 
-import hmac
-from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING
 
 import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.commands.swarm.lock import read_unlock_key
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.provision import health, installation, joining, plan
-from pyswarm.cli.provision.checks import hostnames, install_problems, node_of, ssh_destination
+from pyswarm.cli.provision.checks import hostnames, install_problems
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
+from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
 from pyswarm.cli.provision.release import Release, own_release
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.shared.units import parse_duration
 from pyswarm.common.version import VERSION
-
-if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Node
 
 _NANOSECONDS_PER_S = 1e9
 
@@ -48,12 +42,12 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
     swarm with autolock, the unlock key is read from the terminal or from standard input.
     """
     timeout_s = timeout / _NANOSECONDS_PER_S
-    key = _unlock_key(client, timeout_s)
+    key = unlock_key(client, timeout_s)
     nodes = client.listed("nodes")
     client.host.announce()
     release = own_release()
-    with closing(Hosts(destinations or _known_destinations(nodes))) as hosts:
-        by_node = _check(hosts, nodes)
+    with closing(Hosts(destinations or known_destinations(nodes, "swarm upgrade"))) as hosts:
+        by_node = examine_members(hosts, nodes, install_problems)
         if sum(bool(node.get("ManagerStatus")) for node in nodes) < 3:
             warn(None, ["with fewer than three managers, the swarm accepts no changes while one restarts"])
         upgrader = _Upgrader(client, release, key, timeout_s)
@@ -66,58 +60,13 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
     emit(f"pyswarm {VERSION} runs on {hostnames(chosen)}.")
 
 
-def _unlock_key(client: Client, timeout_s: float) -> str:
-    """The key, if the swarm has autolock.
-
-    The managers know it too. Asking makes sure that the user can unlock them if this command is interrupted.
-    """
-    is_locked = client.get("/info")["Swarm"]["LocalNodeState"] == "locked"
-    if not is_locked and not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
-        return ""
-    key = read_unlock_key()
-    if not key:
-        raise CliError("the swarm has autolock: enter its unlock key, or pass it on standard input")
-    if is_locked:
-        client.post("/swarm/unlock", {"UnlockKey": key})
-        health.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
-    elif not hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode()):
-        raise CliError("nothing was changed, because that is not the swarm's unlock key")
-    return key
-
-
-def _known_destinations(nodes: Sequence[Node]) -> list[str]:
-    if unknown := [node for node in nodes if not ssh_destination(node)]:
-        raise CliError(
-            f"the SSH address of {hostnames(unknown)} is not known: name the hosts to upgrade, as in "
-            "'pyswarm swarm upgrade root@HOST...'"
-        )
-    return [ssh_destination(node) for node in nodes]
-
-
-def _check(hosts: Hosts, nodes: Sequence[Node]) -> dict[str, SshHost]:
-    """Raises CliError unless all hosts can be upgraded. Returns them by their nodes' IDs."""
-    hosts.examine()
-    by_node: dict[str, SshHost] = {}
-    for host, facts in hosts.facts.items():
-        node = node_of(facts, nodes)
-        if node is None:
-            hosts.fail(host, ["it is not a node of this swarm"])
-        elif node["ID"] in by_node:
-            hosts.fail(host, [f"it is the same host as {by_node[node['ID']].name}"])
-        else:
-            by_node[node["ID"]] = host
-            hosts.fail(host, install_problems(facts))
-    hosts.stop_if_failed("nothing was changed")
-    return by_node
-
-
 class _Upgrader:
     """Upgrades one host at a time."""
 
-    def __init__(self, manager: Client, release: Release, unlock_key: str, timeout_s: float) -> None:
+    def __init__(self, manager: Client, release: Release, key: str, timeout_s: float) -> None:
         self._manager = manager
         self._release = release
-        self._unlock_key = unlock_key
+        self._unlock_key = key
         self._timeout_s = timeout_s
 
     def upgrade(self, host: SshHost, facts: Facts, node_id: str) -> None:
@@ -126,7 +75,7 @@ class _Upgrader:
         if not is_current:
             self._require_spare(node_id)
             self._install(host)
-        self._unlock(host)
+        unlock(host, self._unlock_key)
         if not is_current:
             report(host, "waiting until it is healthy")
         health.wait_until_healthy(host, self._manager, node_id, self._timeout_s)
@@ -139,15 +88,10 @@ class _Upgrader:
         except CliError:
             # The script may have restarted the earlier release, which locks its manager.
             try:
-                self._unlock(host)
+                unlock(host, self._unlock_key)
             except CliError as exc:
                 report(host, f"warning: run 'pyswarm swarm unlock' there if it is locked: {exc}")
             raise
-
-    def _unlock(self, host: SshHost) -> None:
-        if self._unlock_key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
-            report(host, "unlocking")
-            host.client.post("/swarm/unlock", {"UnlockKey": self._unlock_key})
 
     def _require_spare(self, node_id: str) -> None:
         def problem() -> str:

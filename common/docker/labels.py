@@ -47,6 +47,8 @@ PUBLIC_ADDR_LABEL = "pyswarm.public-addr"
 DNS_LABEL = "pyswarm.dns"
 #: On a node: the SSH destination with which it was added or last upgraded.
 SSH_LABEL = "pyswarm.ssh"
+#: On a node during ``node reboot``: the availability and drain order that it gets back.
+REBOOT_LABEL = "pyswarm.reboot"
 #: On a service or its containers: its domains as ``NAME[:PORT][/PATH]``, separated by commas.
 DOMAIN_LABEL = "pyswarm.domain"
 #: The port on which the tasks of such a service serve HTTP.

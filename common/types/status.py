@@ -114,3 +114,5 @@ class SwarmStatus(Object, frozen=True):
     #: Whether ``swarm rebalance`` would move a task.
     can_rebalance: bool = False
     open_ports: tuple[OpenPort, ...] = ()
+    #: The names of the nodes whose hosts ask for a reboot.
+    reboot_required: tuple[str, ...] = ()

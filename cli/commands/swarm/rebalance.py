@@ -30,6 +30,11 @@ def rebalance(client: Client, dry_run: bool) -> None:
     Tasks move one at a time, and each stops only once its replacement is ready. Those with data, and workers that
     may have to run alone, stay. The exit code is 1 if a task could not be moved.
     """
+    even_out(client, dry_run=dry_run)
+
+
+def even_out(client: Client, *, dry_run: bool = False) -> None:
+    """Makes the moves, or only lists them. Raises CliError if one has failed."""
     moves = client.get("/pyswarm/rebalance")
     if not moves:
         emit("Nothing to move: the hosts are as even as data, placement rules and single workers allow")

@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pyswarm.common.disk_space import is_nearly_full, lacks_inodes
+from pyswarm.common.reboots import is_rebooting
 from pyswarm.common.security.credentials import is_locked
 from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import abridged
@@ -185,6 +186,10 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
     elif is_unreachable and node.manager_status is not None:
         cause = f"The leader has no connection to its manager at {node.manager_status.addr}."
         found.append(("role", f"Manager {name} is unreachable", cause, doctor))
+    if is_rebooting(node):
+        cause = "Until that has finished, it gets no DNS records, and may be drained."
+        remedy = f"If 'pyswarm node reboot {name}' no longer runs, run it again."
+        found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
     if about.proxy_error:
         found.append(("proxy", f"The HTTPS proxy does not work on {name}", sentence(about.proxy_error), doctor))
     if cause := _lack_of_space(node, usage):

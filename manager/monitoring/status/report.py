@@ -6,6 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
 from pyswarm.common.types.domain_status import DomainState
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -126,8 +127,13 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
         unprotected=unprotected(view, {each.id for each in problems}),
         open_ports=open_ports(view),
+        reboot_required=tuple(sorted(node_name(node) for node in view.nodes.values() if _awaits_reboot(node))),
         host_loss=swarm_summary(facts.loss_plans),
     )
+
+
+def _awaits_reboot(node: Node) -> bool:
+    return requires_reboot(node) and node.status.state is NodeState.READY and not is_rebooting(node)
 
 
 def _own_problem(view: View, health: ServiceHealth, facts: Facts, of_image: Problem | None) -> Problem | None:

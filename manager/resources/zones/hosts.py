@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pyswarm.common.docker.labels import DNS_LABEL
 from pyswarm.common.domains import is_private_name, may_run_proxy
 from pyswarm.common.public_addrs import public_addrs
+from pyswarm.common.reboots import is_rebooting
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.zone import Zone
 
@@ -24,8 +25,8 @@ def address_of(node: Node, zone: str) -> str:
 
 def is_wanted(node: Node) -> bool:
     """Whether the node's settings let visitors be sent to it."""
-    is_drained = node.spec.availability is NodeAvailability.DRAIN
-    return may_run_proxy(node) and not is_drained and node.spec.labels.get(DNS_LABEL) != "false"
+    is_away = node.spec.availability is NodeAvailability.DRAIN or is_rebooting(node)
+    return may_run_proxy(node) and not is_away and node.spec.labels.get(DNS_LABEL) != "false"
 
 
 def is_healthy(node: Node) -> bool:

@@ -8,7 +8,8 @@ from collections.abc import Iterator, Sequence, Set
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from pyswarm.common.types import Node, NodeAvailability, NodeRole
+from pyswarm.common.reboots import is_retiring
+from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
@@ -168,7 +169,7 @@ def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
 def _leaving(view: View) -> set[str]:
     """The nodes that are drained, or are being drained."""
     draining = {each for op in unfinished(view) if op.spec.kind == DRAIN for each in op.spec.volumes}
-    return draining | {each.id for each in view.nodes.values() if each.spec.availability is NodeAvailability.DRAIN}
+    return draining | {each.id for each in view.nodes.values() if is_retiring(each)}
 
 
 def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:

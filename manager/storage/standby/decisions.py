@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pyswarm.common import features
 from pyswarm.common.node_formats import read_by
+from pyswarm.common.reboots import is_retiring
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, timestamp
 from pyswarm.common.types.replication import Replica
 from pyswarm.manager.resources.volumes import volume_id
@@ -60,7 +61,7 @@ def choose_target(
         return (
             node.id != volume.node_id
             and node.id not in refused
-            and node.spec.availability is not NodeAvailability.DRAIN
+            and not is_retiring(node)
             and read_by(node.description) >= features.VOLUME_JOBS
             and all(each.matches(node) for each in fitness)
             and all(volume_id(node.id, each.spec.name) not in view.volumes for each in volumes)

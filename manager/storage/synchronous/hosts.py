@@ -6,8 +6,9 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.reboots import is_retiring
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Node, NodeAvailability, Service, Volume
+from pyswarm.common.types import Node, Service, Volume
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import Group, left_behind
 from pyswarm.manager.storage.operations.targets import Capacity, name_of_node, require_open
@@ -28,7 +29,7 @@ class Choice(NamedTuple):
 
 def why_unfit(node: Node, services: Iterable[Service]) -> str:
     """Why a node cannot keep a copy for these services, even if it has one already; empty if it can."""
-    if node.spec.availability is NodeAvailability.DRAIN:
+    if is_retiring(node):
         return "it is drained"
     for service in services:
         if mismatch := Fitness(service, {}).mismatch(node):

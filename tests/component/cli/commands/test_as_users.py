@@ -35,7 +35,7 @@ network create -d overlay app_new; network check; network connect app_default c;
 network inspect app_default; network inspect -v app_default; network ls; network rm app_new; network prune -f
 node add {closed}; node demote h1; node promote h1; node failover --dry-run h1; node inspect self h1
 node inspect --pretty self h1; node ls; node ps; node ps h1 h2; node readmit h1; node rm h1
-node update --label-add a=b h1
+node reboot {closed}; node update --label-add a=b h1
 notify add ops json://{closed}; notify ls; notify test ops; notify silence 1m; notify rm ops
 operation cancel o; operation ls; operation wait o
 service create -d --no-resolve-image --name app_new busybox sleep 999; service inspect app_web

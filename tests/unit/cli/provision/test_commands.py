@@ -8,7 +8,7 @@ import pytest
 from support.fake_ssh_hosts import FakeHost, FakeSwarm
 from support.provision import node
 
-from pyswarm.cli.provision import add, create, ports, upgrade
+from pyswarm.cli.provision import add, create, members, ports, upgrade
 from pyswarm.cli.provision.release import Release
 from pyswarm.cli.shared.errors import CliError
 
@@ -32,7 +32,7 @@ def hosts(swarm: FakeSwarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(create, "_use_context", lambda _name, _url: None)
     monkeypatch.setattr(ports, "_check", lambda *_args, **_options: None)  # tests/integration/test_port_probes.py
     monkeypatch.setattr(add, "read_local_token", lambda: hosts[0].token)
-    monkeypatch.setattr(upgrade, "read_unlock_key", lambda: "key")
+    monkeypatch.setattr(members, "read_unlock_key", lambda: "key")
     for module in (add, create, upgrade):
         monkeypatch.setattr(module, "own_release", lambda: Release("pyswarm.whl", b"", b""))
     return hosts

@@ -1,0 +1,74 @@
+"""Reaches the hosts of a swarm's nodes, for commands that restart their daemons."""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.ssh_host import SshHost
+from pyswarm.cli.commands.swarm.lock import read_unlock_key
+from pyswarm.cli.provision import health
+from pyswarm.cli.provision.checks import hostnames, node_of, ssh_destination
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.hosts import Hosts, report
+from pyswarm.cli.shared.errors import CliError
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Node
+
+
+def unlock_key(client: Client, timeout_s: float) -> str:
+    """The key, if the swarm has autolock.
+
+    The managers know it too. Asking makes sure that the user can unlock them if this command is interrupted.
+    """
+    is_locked = client.get("/info")["Swarm"]["LocalNodeState"] == "locked"
+    if not is_locked and not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
+        return ""
+    key = read_unlock_key()
+    if not key:
+        raise CliError("the swarm has autolock: enter its unlock key, or pass it on standard input")
+    if is_locked:
+        client.post("/swarm/unlock", {"UnlockKey": key})
+        health.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
+    elif not hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode()):
+        raise CliError("nothing was changed, because that is not the swarm's unlock key")
+    return key
+
+
+def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
+    """The SSH addresses of all nodes, for a command such as ``swarm upgrade``."""
+    if unknown := [node for node in nodes if not ssh_destination(node)]:
+        raise CliError(
+            f"the SSH address of {hostnames(unknown)} is not known: name the hosts, as in "
+            f"'pyswarm {command} root@HOST...'"
+        )
+    return [ssh_destination(node) for node in nodes]
+
+
+def examine_members(
+    hosts: Hosts, nodes: Sequence[Node], problems: Callable[[Facts], Iterable[str]]
+) -> dict[str, SshHost]:
+    """Raises CliError unless all hosts are nodes without ``problems``. Returns them by their nodes' IDs."""
+    hosts.examine()
+    by_node: dict[str, SshHost] = {}
+    for host, facts in hosts.facts.items():
+        node = node_of(facts, nodes)
+        if node is None:
+            hosts.fail(host, ["it is not a node of this swarm"])
+        elif node["ID"] in by_node:
+            hosts.fail(host, [f"it is the same host as {by_node[node['ID']].name}"])
+        else:
+            by_node[node["ID"]] = host
+            hosts.fail(host, problems(facts))
+    hosts.stop_if_failed("nothing was changed")
+    return by_node
+
+
+def unlock(host: SshHost, key: str) -> None:
+    """Unlocks the host's manager if it is locked."""
+    if key and host.client.get("/info")["Swarm"]["LocalNodeState"] == "locked":
+        report(host, "unlocking")
+        host.client.post("/swarm/unlock", {"UnlockKey": key})

@@ -1,0 +1,272 @@
+"""``pyswarm node reboot``."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
+from urllib.parse import quote
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import RETRY_TIMEOUT_S, asked_again
+from pyswarm.cli.api.ssh_host import SshHost
+from pyswarm.cli.commands.node.update import change_node
+from pyswarm.cli.commands.notify import set_silence
+from pyswarm.cli.commands.swarm.rebalance import even_out
+from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
+from pyswarm.cli.provision import reboot_plan
+from pyswarm.cli.provision.checks import hostnames, ssh_destination, why_disconnected, why_unhealthy
+from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.health import wait_while
+from pyswarm.cli.provision.hosts import Hosts, report
+from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
+from pyswarm.cli.provision.plan import upgrade_order
+from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, UsageError
+from pyswarm.cli.shared.output import emit, note
+from pyswarm.cli.shared.units import parse_duration
+from pyswarm.cli.tasks.progress.convergence import Display
+from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
+from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.text import escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Node, NodeSpec, Volume
+
+T = TypeVar("T")
+_NANOSECONDS_PER_S = 1e9
+#: A boot empties /run. The kernel's boot ID would stay the same for a host that is a system container.
+_BOOT_MARKER = "/run/pyswarm-reboot"
+#: A shell's exit codes from here on stand for signals.
+_KILLED = 128
+_BUSY_TIMEOUT_S = 60.0
+_MAX_SILENCE_S = 24 * 3600
+
+
+@command("reboot", "pyswarm node reboot h2\npyswarm node reboot --all\npyswarm node reboot admin@192.0.2.2")
+@click.argument("refs", metavar="[NODE | [USER@]HOST[:PORT]]...", nargs=-1)
+@click.option("-a", "--all", "everything", is_flag=True, help="Reboot all nodes")
+@click.option("-f", "--force", is_flag=True, help="Do not ask before a reboot that loses the quorum")
+@click.option(
+    "--timeout",
+    type=ParsedType("duration", parse_duration),
+    default="10m",
+    show_default=True,
+    help="How long to wait for a host to return, and for the swarm to be healthy again",
+)
+@pass_client
+def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool, timeout: int) -> None:
+    """Reboot hosts over SSH, one at a time.
+
+    A host's DNS records and tasks leave first. A volume moves to its standby; other tasks with data stop last, and
+    wait for their host. The next host follows once the swarm is as healthy as before. For a swarm with autolock,
+    the unlock key is read from the terminal or from standard input.
+    """
+    if everything == bool(refs):
+        raise UsageError("name the nodes to reboot, or use --all")
+    timeout_s = timeout / _NANOSECONDS_PER_S
+    key = unlock_key(client, timeout_s)
+    nodes = client.listed("nodes")
+    client.host.announce()
+    destinations = known_destinations(nodes, "node reboot") if everything else _destinations(refs, nodes)
+    with closing(Hosts(destinations)) as hosts:
+        by_node = examine_members(hosts, nodes, partial(_obstacles, _local_node_id(client)))
+        if needed := reboot_plan.needed_for_quorum([node for node in nodes if node["ID"] in by_node], nodes):
+            emit(escaped(f"The reboot of {needed} loses the quorum: until the host is back, nothing is repaired."))
+            if not force and not is_confirmed(client):
+                raise CliError("nothing was rebooted")
+        _reboot_all(client, by_node, key, timeout_s)
+    emit(escaped(f"Rebooted {hostnames([node for node in nodes if node['ID'] in by_node])}."))
+    even_out(client)
+
+
+def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
+    """What names no node with a known address is left to ssh."""
+    known = {ref: ssh_destination(node) for node in nodes for ref in (node["Description"]["Hostname"], node["ID"])}
+    return list(dict.fromkeys(known.get(ref) or ref for ref in refs))
+
+
+def _local_node_id(client: Client) -> str:
+    return "" if client.host.endpoint.is_remote else str(client.get("/info")["Swarm"]["NodeID"])
+
+
+def _obstacles(local_node_id: str, facts: Facts) -> list[str]:
+    if local_node_id and facts.node_id == local_node_id:
+        return ["this command runs there, and would end with it: run it on your own machine or another manager"]
+    return [] if facts.has_systemd else ["it does not run systemd: drain it, and reboot it yourself"]
+
+
+def _reboot_all(client: Client, by_node: dict[str, SshHost], key: str, timeout_s: float) -> None:
+    remaining = dict(by_node)
+    current: _Reboot | None = None
+    try:
+        while remaining:
+            # Each time, as the leader may have changed.
+            nodes = asked_again(lambda: client.listed("nodes", {"id": list(remaining)}), note)
+            if not nodes:
+                raise CliError("the remaining nodes were removed")
+            node_id = upgrade_order(nodes)[0]["ID"]
+            current = _Reboot(client, remaining[node_id], node_id, key, timeout_s)
+            current.run()
+            del remaining[node_id]
+    except (CliError, Detached, KeyboardInterrupt) as exc:
+        rest = [host.name for host in remaining.values() if not (current and current.has_rebooted(host))]
+        advice = f". To continue, run 'pyswarm node reboot {' '.join(rest)}'" if rest else ""
+        if isinstance(exc, Detached | KeyboardInterrupt):
+            note(escaped(f"Interrupted{advice}"))
+            raise Detached from None
+        raise CliError(f"the reboots have stopped: {str(exc).rstrip('.')}{advice}") from exc
+
+
+class _Reboot:
+    """The reboot of one host."""
+
+    def __init__(self, manager: Client, host: SshHost, node_id: str, key: str, timeout_s: float) -> None:
+        self._manager = manager
+        self._host = host
+        self._node_id = node_id
+        self._key = key
+        self._timeout_s = timeout_s
+        self._is_rebooted = False
+
+    def has_rebooted(self, host: SshHost) -> bool:
+        """Whether this has told the host to reboot."""
+        return self._is_rebooted and host is self._host
+
+    def run(self) -> None:
+        """Returns once the swarm is as healthy as before. However it ends, the node gets its settings back."""
+        before, zones = self._health(), reboot_plan.zones_with(self._node_id, self._zones())
+        try:
+            self._silence(self._timeout_s)
+            self._change(reboot_plan.mark)
+            self._leave_dns()
+            self._move_volumes()
+            self._drain()
+            self._restart()
+            self._change(reboot_plan.restore)
+            self._silence(self._timeout_s)
+            self._wait(
+                "until the swarm is as healthy as before", lambda: reboot_plan.why_worse(self._health(), before)
+            )
+        finally:
+            self._finish()
+        if zones:
+            self._wait(
+                "for its DNS records", lambda: reboot_plan.why_not_in_dns(self._node_id, self._zones(), zones)
+            )
+        report(self._host, "rebooted")
+
+    def _leave_dns(self) -> None:
+        def problem() -> str:
+            return reboot_plan.why_in_dns(self._node_id, self._zones())
+
+        if problem():
+            self._wait("until its DNS records are removed", problem)
+        if left_s := reboot_plan.cached_for_s(self._node_id, self._zones()):
+            report(self._host, f"waiting {left_s} s, until resolvers have forgotten its address")
+            self._silence(left_s + self._timeout_s)
+            time.sleep(left_s)
+
+    def _move_volumes(self) -> None:
+        """A move takes the other volumes of its tasks along, so the list is read anew after each."""
+        tried: set[str] = set()
+        while volume := next((each for each in self._movable() if each["Name"] not in tried), None):
+            name, target = volume["Name"], reboot_plan.standby_of(volume)
+            tried.add(name)
+            report(self._host, f"moving {name} to its standby on {target}")
+            self._silence(self._timeout_s)
+            follow(self._manager, self._begin_move(name, target))
+
+    def _begin_move(self, name: str, target: str) -> Any:
+        """The managers refuse while a backup of the volume is made."""
+        path, begun = f"/pyswarm/volumes/{quote(name, safe='')}/move", []
+
+        def attempt() -> str:
+            begun.append(self._manager.post(path, None, node=self._node_id, to=target))
+            return ""
+
+        if reason := wait_while(attempt, min(self._timeout_s, _BUSY_TIMEOUT_S)):
+            raise CliError(reason)
+        return begun[0]
+
+    def _movable(self) -> list[Volume]:
+        own = (volume for volume in self._volumes() if volume["Pyswarm"].get("NodeID") == self._node_id)
+        return [volume for volume in own if reboot_plan.standby_of(volume) and volume["Pyswarm"].get("UsedBy")]
+
+    def _drain(self) -> None:
+        node = self._ask(lambda: self._manager.one("nodes", self._node_id))
+        tasks = self._ask(lambda: tasks_on(self._manager, node))
+        self._silence(self._timeout_s)
+        self._change(reboot_plan.drain)
+        follow_drain(self._manager, self._node_id, node["Description"]["Hostname"], tasks, Display(quiet=False))
+
+    def _restart(self) -> None:
+        self._silence(self._timeout_s)
+        report(self._host, "rebooting")
+        self._host.check(f"touch {_BOOT_MARKER}")
+        self._is_rebooted = True
+        try:
+            code, lines = self._host.run("systemctl reboot")
+        except CliError:
+            code, lines = 0, []  # the shutdown has ended the session
+        if 0 < code < _KILLED:
+            self._is_rebooted = False
+            raise CliError(f"{self._host.name} does not reboot: {' '.join(lines[-2:])}")
+        self._host.client.close()
+        self._wait("until it is back", self._why_away)
+
+    def _why_away(self) -> str:
+        try:
+            if self._host.run(f"test -e {_BOOT_MARKER}").code == 0:
+                return "it has not shut down"
+            unlock(self._host, self._key)
+            if reason := why_disconnected(self._host.client.get("/info")["Swarm"]):
+                return reason
+            return why_unhealthy(self._manager.one("nodes", self._node_id))
+        except CliError as exc:
+            return str(exc)
+
+    def _finish(self) -> None:
+        """A host that returns late must not stay drained, as tasks wait for its data."""
+        try:
+            self._change(reboot_plan.finish)
+            self._if_supported(lambda: set_silence(self._manager, 0))
+        except CliError as exc:
+            report(self._host, f"warning: it may still be drained, until this command is run for it again: {exc}")
+
+    def _wait(self, what: str, problem: Callable[[], str]) -> None:
+        report(self._host, f"waiting {what}")
+        if reason := wait_while(problem, self._timeout_s):
+            raise CliError(f"{self._host.name}: waited {self._timeout_s:g} s {what}: {reason}")
+
+    def _change(self, change: Callable[[NodeSpec], bool]) -> None:
+        """Each change may be made twice, so it is repeated while managers elect a leader."""
+        self._ask(lambda: change_node(self._manager, self._node_id, change))
+
+    def _silence(self, duration_s: float) -> None:
+        seconds = min(round(duration_s + RETRY_TIMEOUT_S), _MAX_SILENCE_S)
+        self._if_supported(lambda: set_silence(self._manager, seconds))
+
+    def _health(self) -> reboot_plan.Health:
+        return reboot_plan.health_of(self._ask(lambda: self._manager.get("/pyswarm/status")), self._volumes())
+
+    def _volumes(self) -> list[Volume]:
+        return self._ask(lambda: self._manager.get("/pyswarm/volumes"))["Volumes"]
+
+    def _zones(self) -> list[Any]:
+        return self._if_supported(lambda: self._manager.get("/pyswarm/zones")) or []
+
+    def _if_supported(self, ask: Callable[[], T]) -> T | None:
+        """Release 0.4 has neither zones nor notifications."""
+        try:
+            return self._ask(ask)
+        except DaemonError as exc:
+            if exc.status not in (404, 501):
+                raise
+            return None
+
+    def _ask(self, ask: Callable[[], T]) -> T:
+        return asked_again(ask, lambda text: report(self._host, f"manager: {text}"))
