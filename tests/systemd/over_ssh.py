@@ -1,5 +1,8 @@
 """``make test-ssh``: from a laptop, three rented servers become a swarm that runs ``examples/shop``, and that
-answers while the first is off. Then a host is added, and all are upgraded."""
+answers while the first is off. Then a host is added, and all are upgraded and rebooted.
+
+With the argument ``reboot``, the swarm is only created and rebooted.
+"""
 
 import json
 import os
@@ -20,6 +23,7 @@ from support.steps import step
 from systemd.hosts import ROOT
 from systemd.laptop import Laptop, alias, laptop_and_servers
 from systemd.provider import NEIGHBOUR_BYTES, NEIGHBOURS, PUBLIC_NETWORK, SUDO_USER, Debian12, Debian13, Server
+from systemd.reboots import reboot_all
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"
 PARTITION = "for chain in INPUT OUTPUT; do iptables {} $chain -p tcp --dport 2377 -j REJECT; done"
@@ -200,8 +204,7 @@ class Story:
 
     def upgrade(self) -> None:
         """It needs the unlock key, keeps the quorum, and passes no host that is unhealthy."""
-        self.laptop.sh("pyswarm swarm update --autolock")
-        self.unlock_key = self.laptop.sh("pyswarm swarm unlock-key -q").strip()
+        self.lock()
         self.laptop.client_file("common/version.py").write_text('VERSION = "99.0.0"\n')
         containers = [database(server) for server in self.servers]
         assert "not the swarm's unlock key" in self.laptop.sh("pyswarm swarm upgrade", "SWMKEY-1-wrong", code=1)
@@ -221,6 +224,18 @@ class Story:
         assert (said.count("up to date"), said.count("upgraded from")) == (1, 2)
         assert all("99.0.0" in server.sh("pyswarm version -f '{{json .Server}}'") for server in self.servers)
         assert containers == [database(server) for server in self.servers]
+
+    def reboot(self) -> None:
+        """The shop has every order that it confirmed during the reboots."""
+        confirmed = reboot_all(self.laptop, self.servers, self.unlock_key)
+        stored = json.loads(self.request(self.servers[0], "8080/orders").split(" ", 1)[1])
+        assert confirmed
+        assert not set(confirmed) - {(order["item"], order["id"]) for order in stored}
+
+    def lock(self) -> None:
+        """Turns autolock on."""
+        self.laptop.sh("pyswarm swarm update --autolock")
+        self.unlock_key = self.laptop.sh("pyswarm swarm unlock-key -q").strip()
 
     def check_secrets(self) -> None:
         """ssh's arguments are recorded on the laptop, and sudo's in the journal."""
@@ -255,8 +270,21 @@ def tell(story: Story) -> None:
         story.upgrade()
         story.check_shop()
     story.check_secrets()
+    with step("node reboot --all, under load"):
+        story.reboot()
+
+
+def tell_of_reboots(story: Story) -> None:
+    """The last step alone."""
+    with step("swarm create, and compose up"):
+        story.laptop.sh(story.create)
+        story.deploy_shop()
+        story.lock()
+    with step("node reboot --all, under load"):
+        story.reboot()
 
 
 if __name__ == "__main__":
-    with laptop_and_servers((Debian12, Debian13, Debian12)) as (laptop, servers):
-        tell(Story(laptop, servers))
+    is_short = sys.argv[1:] == ["reboot"]
+    with laptop_and_servers((Debian12, Debian12 if is_short else Debian13, Debian12)) as (laptop, servers):
+        (tell_of_reboots if is_short else tell)(Story(laptop, servers))

@@ -10,11 +10,11 @@ Nothing leads out of these namespaces.
 """
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from threading import Thread
+from threading import Event, Thread
 
 from systemd.hosts import PREFIX, SWITCH, Container, make_root, netns_of, run, switch
 
@@ -27,6 +27,7 @@ MTU = 1450
 NEIGHBOURS = ("10.0.1.5", "10.0.2.5")
 #: The size of a neighbour's response to any GET.
 NEIGHBOUR_BYTES = 1_000_000
+INTERNET_GATEWAY = "198.51.100.1"
 SUDO_USER = "admin"
 _GATEWAY = f"{PRIVATE_NETWORK}.1"
 _NAT = """
@@ -110,6 +111,33 @@ class Server(Container):
         self._plug_in()
         super().start()
 
+    @property
+    def has_shut_down(self) -> bool:
+        """In a PID namespace, a reboot only ends the first process."""
+        return self._process.poll() is not None
+
+
+@contextmanager
+def booting_again(servers: Sequence[Server]) -> Iterator[list[str]]:
+    """Does what firmware does after a reboot, with new network devices. Yields the names of those booted."""
+    booted: list[str] = []
+    done = Event()
+
+    def watch() -> None:
+        while not done.wait(0.5):
+            for server in (each for each in servers if each.has_shut_down):
+                booted.append(server.name)
+                server.switch_off()
+                server.start()
+
+    watcher = Thread(target=watch)
+    watcher.start()
+    try:
+        yield booted
+    finally:
+        done.set()
+        watcher.join()
+
 
 class Debian12(Server):
     suite = "bookworm"
@@ -151,14 +179,14 @@ def provider() -> Iterator[None]:
 def _connect_gateway() -> None:
     for netns, command in (
         (SWITCH, f"link add internet type veth peer eth0 netns {INTERNET}"),
-        (SWITCH, "addr add 198.51.100.1/24 dev internet"),
+        (SWITCH, f"addr add {INTERNET_GATEWAY}/24 dev internet"),
         (SWITCH, "link set internet up"),
         (SWITCH, "link set lo up"),
         *((SWITCH, f"addr add {address}/32 dev lo") for address in NEIGHBOURS),
         (INTERNET, "addr add 198.51.100.2/24 dev eth0"),
         (INTERNET, "link set eth0 up"),
         (INTERNET, "link set lo up"),
-        (INTERNET, f"route add {PUBLIC_NETWORK}.0/24 via 198.51.100.1"),
+        (INTERNET, f"route add {PUBLIC_NETWORK}.0/24 via {INTERNET_GATEWAY}"),
     ):
         run("ip", "-n", netns, *command.split())
     pairs = [(f"{PUBLIC_NETWORK}.{number}", f"{PRIVATE_NETWORK}.{number}") for number in _SERVER_NUMBERS]
