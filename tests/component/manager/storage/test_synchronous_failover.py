@@ -86,6 +86,14 @@ def test_a_standby_whose_copy_fails_is_replaced(user: User) -> None:
     assert user.condition is Condition.CURRENT
 
 
+def test_a_node_that_is_drained_for_a_reboot_keeps_its_standby(user: User) -> None:
+    user.up()
+    first = user.standby
+    user.run(f"node update --label-add pyswarm.reboot=active --availability drain {first.name}")
+    user.world.wait(20)
+    assert (user.standby, user.condition) == (first, Condition.CURRENT)
+
+
 def test_the_standby_of_a_removed_or_drained_node_is_replaced_at_once(user: User) -> None:
     user.up()
     first = user.standby
