@@ -43,6 +43,8 @@ _BOOT_MARKER = "/run/pyswarm-reboot"
 #: A shell's exit codes from here on stand for signals.
 _KILLED = 128
 _BUSY_TIMEOUT_S = 60.0
+#: A status may be this old, and so not count the tasks that a node gets back.
+_STATUS_AGE_S = 2
 _MAX_SILENCE_S = 24 * 3600
 
 
@@ -147,6 +149,7 @@ class _Reboot:
             self._drain()
             self._restart()
             self._change(reboot_plan.restore)
+            time.sleep(_STATUS_AGE_S)
             self._silence(self._timeout_s)
             self._wait(
                 "until the swarm is as healthy as before", lambda: reboot_plan.why_worse(self._health(), before)

@@ -126,7 +126,7 @@ def test_records_and_volumes_with_a_complete_standby_leave_before_the_reboot(swa
         volume("behind", Hostname="h3", State="resynchronizing"),
     ]
     run("h2")
-    assert swarm.events == ["wait 60", "move data to h3", "drain h2", "reboot h2", "active h2"]
+    assert swarm.events == ["wait 60", "move data to h3", "drain h2", "reboot h2", "active h2", "wait 2"]
     assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 0)
 
 
