@@ -234,6 +234,18 @@ def test_actions_at_the_same_moment_all_succeed(swarm: Cluster, page: Page) -> N
     assert swarm.get("/services/other")["Spec"]["TaskTemplate"]["ForceUpdate"] == before + 2
 
 
+def test_a_project_shows_its_history(swarm: Cluster, page: Page, tmp_path: Path) -> None:
+    compose = ("compose", "--project-name=blog", f"--file={tmp_path}/compose.yaml")
+    for seconds in (998, 999):
+        service = f"{{image: 'busybox:latest', pull_policy: never, init: true, command: sleep {seconds}}}"
+        (tmp_path / "compose.yaml").write_text(f"services: {{web: {service}}}")
+        pyswarm(swarm, *compose, "up")
+    shows(page, "/stacks/blog", "pyswarm compose -p blog rollback 1")
+    rows = page.get_by_role("table", name="History").get_by_role("row").filter(has_text="healthy")
+    expect(rows).to_have_text([re.compile(r"^2.*web \(args\)"), re.compile(r"^1.*\+web")])
+    pyswarm(swarm, *compose, "down", "-v")
+
+
 def test_a_failed_job_is_marked_in_the_lists(swarm: Cluster, page: Page) -> None:
     job = ("--mode=replicated-job", "--restart-condition=none", "--label=com.docker.stack.namespace=batch")
     pyswarm(swarm, "service", "create", "-d", "--name=batch_import", *job, "busybox:latest", "false")

@@ -68,6 +68,11 @@ async def compose_swarm(parent: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncI
     for name, value in (("STABLE_S", 0.0), ("STABLE_AFTER_FAILURE_S", 0.0), ("CRASH_TIMEOUT_S", 0.1)):
         monkeypatch.setattr(f"pyswarm.cli.deploy.waiting.health.{name}", value)
     monkeypatch.setattr("pyswarm.cli.deploy.waiting.watch._POLL_S", 0.02)
+    # These nodes answer no query, and each `up` has several.
+    monkeypatch.setattr("support.managers.QUERY_TIMEOUT_S", 0.02)
+    # So that a command's writes are over when it ends, and do not depend on how long it takes.
+    monkeypatch.setattr("pyswarm.manager.access.audit.trail.COLLECT_S", 0.0)
+    monkeypatch.setattr("pyswarm.cli.deploy.history.lock.RENEWAL_INTERVAL_S", 600.0)
     async with serving_users(parent) as api:
         store, clock = api.cluster.store, SystemClock()
         # These agents answer no queries.

@@ -62,6 +62,7 @@ from support.deadline import Deadline, pace
 from support.pki import Pki
 
 T = TypeVar("T")
+QUERY_TIMEOUT_S = 1.0
 
 
 async def eventually(probe: Callable[[], T | Awaitable[T]], what: str, timeout_s: float = 10.0) -> T:
@@ -212,7 +213,11 @@ class TestCluster:
         collectors = CollectorRegistry()
         interceptor = self._interceptor(store, raft)
         queries = QueryBroker(
-            store, raft, SystemClock(), is_reachable=lambda node_id: node_id not in self.dead, timeout_s=1.0
+            store,
+            raft,
+            SystemClock(),
+            is_reachable=lambda node_id: node_id not in self.dead,
+            timeout_s=QUERY_TIMEOUT_S,
         )
         self.owner.spawn(queries.run(), "queries")
         links = EngineLinks(store, SystemClock())

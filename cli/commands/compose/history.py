@@ -76,7 +76,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     """
     project = project_name()
     if dry_run:
-        _show(client, project, number or 0, with_data=data)
+        _show(client, project, number or 0, with_data=data, waits=False)
         return
     from pyswarm.cli.deploy.history.rollback import apply, remove_added
     from pyswarm.cli.deploy.project_data import restore
@@ -84,7 +84,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     with project_lock(client, project, "compose rollback") as lock:
-        plan, restoring = _show(client, project, number or 0, with_data=data)
+        plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
         if data and not (force or is_confirmed(client)):
             raise CliError("nothing was rolled back")
         recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"
@@ -101,7 +101,7 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
 
 
 def _show(
-    client: Client, project: str, number: int, *, with_data: bool
+    client: Client, project: str, number: int, *, with_data: bool, waits: bool
 ) -> "tuple[RollbackPlan, RestorePlan | None]":
     """Prints and returns the plans for the code and the data."""
     from pyswarm.cli.deploy.history.rollback import plan_lines, plan_rollback
@@ -115,6 +115,11 @@ def _show(
         )
     if with_data:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)
+    if restoring is not None and restoring.running_id and waits:
+        # It may be restoring other backups.
+        restore.show(restoring)
+        restore.run(client, restoring, stay_stopped=True)
+        return _show(client, project, plan.number, with_data=with_data, waits=waits)
     commit = f" (commit {_short(plan.commit)})" if plan.commit else ""
     emit_lines([f"Rollback of {project} to deployment {plan.number}{commit}:"])
     emit_lines(list(plan_lines(plan)) or ["No service, secret or config differs."])

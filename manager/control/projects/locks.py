@@ -90,7 +90,7 @@ class ProjectLocks:
         held = self.held(project)
         if held is not None and held.token != token:
             raise FailedPrecondition(f"{held.holder} has locked the project {project}: try again")
-        if held is not None and project not in self._store.view.project_locks:
+        if held is not None and held is not self._store.view.project_locks.get(project):
             await self._grant(project, token, held.holder, store=True)
 
     async def _grant(self, project: str, token: str, holder: str, *, store: bool) -> None:

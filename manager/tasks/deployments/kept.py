@@ -74,7 +74,7 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
     for path in sorted(old.keys() | new.keys()):
         if old.get(path) != new.get(path):
             kept, former = new.get(path, "no volume"), old.get(path, "none")
-            yield f"{wanted.name} keeps {kept} at {path}, where it had {former}"
+            yield f"{wanted.name} keeps {kept} at {path}, where it had {former}: --data or 'up' changes that"
 
 
 def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:

@@ -4,7 +4,8 @@ import asyncio
 import json
 import subprocess
 from collections.abc import AsyncIterator
-from datetime import timedelta
+from contextlib import ExitStack, closing
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,8 @@ from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.programs import run
 
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.history import lock
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains import protection_of
 from pyswarm.common.formats import NEWEST_FORMAT
@@ -277,3 +280,18 @@ async def test_present_roles_rights_and_stacks_apply(swarm: ComposeSwarm, tmp_pa
         code, said = await as_user(user, "rollback")
         assert (code, reason in said) == (1, True), said
     assert await states(swarm) == {1: "healthy", 2: "healthy"}
+
+
+async def test_a_lock_lasts_while_its_command_runs(swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lock, "RENEWAL_INTERVAL_S", 0.01)
+    with ExitStack() as stack:
+        client = stack.enter_context(closing(Client(swarm.api.rig.host)))
+        held = lock.project_lock(client, "app", "compose up", may_change_nothing=True)
+        await asyncio.to_thread(stack.enter_context, held)
+        ends = set[datetime]()
+        async with asyncio.timeout(20):
+            while len(ends) < 2:
+                assert "'compose up' of root" in (await call(swarm, "POST", f"{LOCK}?token=other"))[1]["Holder"]
+                ends.update(each.expires_at for each in swarm.store.view.project_locks.values())
+        await asyncio.to_thread(stack.close)
+    assert await call(swarm, "POST", f"{LOCK}?token=other") == (200, {"Holder": ""})

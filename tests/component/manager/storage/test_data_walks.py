@@ -9,7 +9,16 @@ from pathlib import Path
 import pytest
 from support.simulated.admin import Admin
 from support.simulated.model import Model
-from support.simulated.walk import OUTAGE_CHAINS, OUTAGE_WEIGHTS, PATH_CHAINS, WEIGHTS, draw, walking
+from support.simulated.walk import (
+    OUTAGE_CHAINS,
+    OUTAGE_WEIGHTS,
+    PATH_CHAINS,
+    ROLLBACK_CHAINS,
+    ROLLBACK_WEIGHTS,
+    WEIGHTS,
+    draw,
+    walking,
+)
 from support.simulated.world import simulated_swarm
 
 STEPS, OUTAGE_STEPS = 20, 12
@@ -67,6 +76,15 @@ def test_no_data_is_lost_in_outages(tmp_path: Path, seed: int) -> None:
 def test_no_data_is_lost_in_paths(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2, draws_paths=True) as walk:
         for step in draw(seed, STEPS, OUTAGE_WEIGHTS if seed % 4 == 3 else WEIGHTS, PATH_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 60))]
+)
+def test_no_data_is_lost_in_rollbacks(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
+        for step in draw(seed, OUTAGE_STEPS, ROLLBACK_WEIGHTS, ROLLBACK_CHAINS):
             walk.take(*step)
 
 
