@@ -1,14 +1,19 @@
-"""The published ports of databases that everybody may reach. Pure."""
+"""The published ports that everybody may reach, and probably should not. Pure."""
 
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
+from pyswarm.common.domains import labels_of
 from pyswarm.common.published_ports import OPEN_PORT_REMEDY, open_databases
+from pyswarm.common.types import Service
 from pyswarm.common.types.status import OpenPort
+from pyswarm.manager.monitoring.status.failures import Explanation
+from pyswarm.manager.monitoring.status.wording import command
 from pyswarm.manager.store.state import View
 
 MAX_OPEN_PORTS = 50
 
 
 def open_ports(view: View) -> tuple[OpenPort, ...]:
-    """By the names of their services. A stopped service answers nobody."""
+    """Those of databases, by the names of their services. A stopped service answers nobody."""
     found = [
         OpenPort(
             service=service.spec.name,
@@ -21,3 +26,20 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
         for port, database in open_databases(service.endpoint)
     ]
     return tuple(sorted(set(found), key=lambda each: (each.service, each.port))[:MAX_OPEN_PORTS])
+
+
+def ignored_label(service: Service) -> Explanation | None:
+    """Why a service's ports are open although it has the label that limits their clients."""
+    endpoint = service.endpoint
+    if (
+        endpoint.ports_allow
+        or not endpoint.ports
+        or not labels_of(service.spec).get(PORTS_ALLOW_LABEL, "").strip()
+    ):
+        return None
+    return Explanation(
+        "publishes its ports to everybody",
+        f"An earlier release has stored {PORTS_ALLOW_LABEL} without applying it.",
+        "Once all nodes are upgraded, any update applies the label.",
+        (command("service", "update", service.spec.name),),
+    )

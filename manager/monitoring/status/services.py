@@ -9,6 +9,7 @@ from pyswarm.common.types import EPOCH, Service, ServiceStatus, Task, TaskDiagno
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure
+from pyswarm.manager.monitoring.status.open_ports import ignored_label
 from pyswarm.manager.monitoring.status.slots import (
     PLACEMENT_GRACE,
     SlotTrouble,
@@ -83,6 +84,8 @@ def service_problem(
         return _problem(service, told, trouble.since, next(iter(trouble.failures), None), severity)
     if health.no_node:
         return _problem(service, _no_node(view, service, health.no_node), service.updated_at)
+    if ignored := ignored_label(service):
+        return _problem(service, ignored, None, severity=Severity.WARNING)
     return _update_problem(view, service, now)
 
 

@@ -12,8 +12,9 @@ from support.stack_world import StackWorld, stack_world
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.node_formats import with_format
-from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
+from pyswarm.common.types import NodeState, NodeStatus, ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
+from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 from pyswarm.overlay.etcd.codec import Keys, Mirror
@@ -132,3 +133,14 @@ async def test_a_downgraded_host_learns_of_no_restricted_port_and_gets_no_task_w
 
     ports = tuple(replace(port, publish_mode="host") for port in service.endpoint.ports)
     assert requirements_of(Task(id="t", ports=ports, service_labels=service.spec.labels)).format == 5
+
+
+async def test_a_label_that_an_earlier_release_has_ignored_is_a_problem(world: StackWorld) -> None:
+    await put(world, {LABEL: "10.0.0.1"})
+    applied = world.store.view.services.find("db")
+    ignored = replace(applied, endpoint=replace(applied.endpoint, ports_allow=()))
+    problems = [
+        service_problem(world.store.view, ServiceHealth(each, ServiceStatus(), []), None, each.updated_at)
+        for each in (applied, ignored)
+    ]
+    assert [each and each.commands for each in problems] == [None, ("pyswarm service update db",)]
