@@ -25,7 +25,7 @@ from pyswarm.manager.resources.volumes.relocation import move_record, relocated
 from pyswarm.manager.resources.volumes.stopped import tasks_using
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.operations import replicas, steps, switchover
-from pyswarm.manager.storage.operations.path_targets import making_room, note_inner_copies
+from pyswarm.manager.storage.operations.path_targets import making_room, note_inner_copies, recorded_inside
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.storage.operations.targets import name_of_node, require_movable, require_open, require_target
 from pyswarm.manager.store.state import Transaction, View
@@ -248,7 +248,9 @@ def _copy(view: View, op: Operation, move: Move) -> Run:
             )
         if needs_another_round(rounds):
             return advanced(op, COPYING, next_round)
-        return advanced(op, FINISHING, next_round, stops=tuple(volume.id for volume in volumes))
+        # The files of a path with a record of its own are copied with the path that contains it.
+        inner = [each for volume in volumes for each in recorded_inside(tx.view, move.source_id, volume.spec.name)]
+        return advanced(op, FINISHING, next_round, stops=tuple(dict.fromkeys(v.id for v in (*volumes, *inner))))
 
     return Run(orders, then)
 

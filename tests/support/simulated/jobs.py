@@ -8,6 +8,7 @@ from typing import Any, get_type_hints
 import msgspec
 
 from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import (
     AlreadyExists,
     FailedPrecondition,
@@ -63,7 +64,8 @@ class Job:
         return Job(self._reach(self._order.stream.peer), self._order, self._reach)
 
     def _require_stopped(self, name: str) -> None:
-        if any(container.is_running for container in self._host.users(name)):
+        nested = [each for each in self._volumes if is_within(each, name)]
+        if any(container.is_running for each in (name, *nested) for container in self._host.users(each)):
             raise VolumeInUse(f"a container uses volume {name}")
 
     def _require_absent(self, name: str) -> None:

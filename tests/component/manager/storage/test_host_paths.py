@@ -269,6 +269,18 @@ def test_nested_paths_share_a_record_until_the_outer_one_is_too_large(user: User
     assert user.started_on[1:] == [(1,)]
 
 
+def test_a_drain_takes_a_large_path_along_with_the_database_inside_it(user: User) -> None:
+    user.run("swarm update --volume-backup-every 60s")
+    user.up(db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    former = user.write(1)
+    former.volumes["/srv/app"].used_bytes = 30 * 10**9
+    user.world.wait(200)
+    assert user.records.keys() == {"/srv/app", DATA}
+    user.run(f"node update --availability drain --move-data {former.name}")
+    assert former not in (user.home(), user.home("/srv/app"))
+    assert user.started_on[-1] == (1,)
+
+
 def test_a_later_parent_takes_over_once_it_has_a_backup(user: User) -> None:
     user.run("swarm update --volume-backup-every 60s")
     user.up()
