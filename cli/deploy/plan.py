@@ -105,14 +105,22 @@ class Plan(NamedTuple):
 class Planner:
     """Compares a project with the swarm. Only ``apply`` changes anything. All methods raise CliError."""
 
-    def __init__(self, client: Client, project: Project, translation: Translation, choices: Choices) -> None:
+    def __init__(
+        self,
+        client: Client,
+        project: Project,
+        translation: Translation,
+        choices: Choices,
+        services: dict[str, Service] | None = None,
+    ) -> None:
+        """``services`` are the project's by name, if the caller has just listed them."""
         self._client = client
         self._project = project
         self._needs = translation.needs
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._files = _needed(files, translation.stack.services, choices.left_out)
-        self._deployment = Deployment(client, project.name, choices.takeover)
+        self._deployment = Deployment(client, project.name, choices.takeover, services)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
             raise CliError(

@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
+from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
@@ -39,10 +40,13 @@ def deploy_project(
 ) -> Plan:
     """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out.
     Without a ``recorder``, it is no deployment of the history."""
-    takeover = choices.takeover or require_no_other(client, project, translation, choices.command)
+    deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
+    takeover = choices.takeover or require_no_other(
+        client, project, translation, choices.command, deployed.values()
+    )
     choices = choices._replace(takeover=takeover)
     generate_secrets(client, project)
-    planner = Planner(client, project, translation, choices)
+    planner = Planner(client, project, translation, choices, deployed)
     # Planned before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):

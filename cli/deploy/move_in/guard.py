@@ -1,12 +1,11 @@
 """Keeps ``up`` from starting a project beside containers of Docker Compose, or other writers of its data."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
@@ -19,6 +18,9 @@ from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, ForeignHost, Fo
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.text import abridged, escaped
 
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
+
 MAX_NAMED = 5
 _NOTHING = Takeover(lambda: None)
 
@@ -30,10 +32,11 @@ class LeftBridge(NamedTuple):
     network: ForeignNetwork
 
 
-def require_no_other(client: Client, project: Project, translation: Translation, command: str) -> Takeover:
+def require_no_other(
+    client: Client, project: Project, translation: Translation, command: str, deployed: Iterable["Service"]
+) -> Takeover:
     """Raises CliError if a service would start beside another container. ``command`` is the typed ``up``. Returns
     the takeover of the bridges that the project has left, which only admins get to see."""
-    deployed = listed(client, "services", project.name)
     running = {each["Spec"]["Name"]: each["Spec"] for each in deployed if not is_stopped(each)}
     in_use = {source for spec in running.values() for source in _sources(spec)}
     specs = translation.stack.services

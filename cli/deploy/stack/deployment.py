@@ -74,12 +74,18 @@ def allowed_by_policy(client: Client) -> list[str] | None:
 class Deployment:
     """Makes the cluster's objects match those of a stack, and keeps existing ones where possible."""
 
-    def __init__(self, client: Client, stack: str, takeover: Takeover | None = None) -> None:
+    def __init__(
+        self,
+        client: Client,
+        stack: str,
+        takeover: Takeover | None = None,
+        services: dict[str, Service] | None = None,
+    ) -> None:
         self._client = client
         self._takeover = takeover
         self._stack = stack
         #: The stack's services by name. The first request, as it fails at once on a node that is not a manager.
-        self.services = self._listed_services()
+        self.services = self._listed_services() if services is None else services
         self._file_ids: dict[tuple[str, str], str] = {}
         #: The stack's existing secrets and configs, by kind and name.
         self._files: dict[tuple[str, str], SecretOrConfig] = {}
