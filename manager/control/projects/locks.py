@@ -15,7 +15,7 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt, one_line
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
-from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.store.state import Store, Transaction, View
@@ -27,8 +27,10 @@ _TIMEOUT = timedelta(seconds=LOCK_TIMEOUT_S)
 
 
 def require_project(view: View, name: str) -> None:
-    """Raises PermissionDenied if the caller is limited to other stacks."""
+    """Raises PermissionDenied unless the caller is an admin, or an operator of this stack."""
     caller = require_caller(view, ORIGIN.get())
+    if caller is not None:
+        require_role(caller, "operator")
     if caller is not None and caller.stacks and name not in caller.stacks:
         raise PermissionDenied(f"user {caller.name} is limited to {stacks_in_words(caller)}")
     if not 0 < len(name) <= MAX_TEXT_CHARS:

@@ -23,16 +23,18 @@ def test_operators_change_only_services_networks_secrets_and_configs() -> None:
     backups = {"BackupVolume", "RestoreVolume", "VerifyBackup", "DownloadBackup", "RemoveBackup"}
     backups |= {"BackupProject", "PlanRestore", "RestoreProject"}
     volumes = {"UpdateVolume", "PlanFailover", "FailoverVolume", "CancelOperation"}
-    directories = {"RecordVolume", "SyncVolume", "RecordPaths"}
+    projects = {"RecordVolume", "SyncVolume", "RecordPaths"}
+    projects |= {"CreateDeployment", "UpdateDeployment", "RollbackProject"}
     domains = {"RenewDomain", "ReleaseDomain"}
-    others = backups | volumes | directories | domains | {"StopService", "StartService", "PullService"}
+    others = backups | volumes | projects | domains | {"StopService", "StartService", "PullService"}
     assert free - others == {verb + kind for kind in kinds for verb in verbs} - {"UpdateNetwork"}
 
 
 def test_only_calls_that_store_nothing_of_the_callers_go_unchecked() -> None:
     unchecked = {call.name for call in CALLS if call.role is None and call.effect is not Effect.READ}
     # GetDomainCA creates the swarm's CA for domains on first use.
-    assert unchecked == {"AuditRefusal", "GetDomainCA", "GiveImage"}
+    # The handlers of locks check the role themselves, as renewals would flood the audit trail.
+    assert unchecked == {"AuditRefusal", "GetDomainCA", "GiveImage", "LockProject", "UnlockProject"}
 
 
 def test_a_call_with_a_role_is_never_answered_without_the_leaders_check() -> None:
