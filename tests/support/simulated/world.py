@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, chdir, closing, contextmanager, suppress
 from pathlib import Path
@@ -242,6 +243,8 @@ class World:
 
         with (
             chdir(self._folder),
+            # A child process, such as git, takes real time.
+            mock.patch("subprocess.time", mock.Mock(sleep=time.sleep)),
             mock.patch("time.sleep", sleep),
             # Its thread must not use the loop.
             mock.patch("pyswarm.cli.deploy.history.lock.RENEWAL_INTERVAL_S", 86_400),
