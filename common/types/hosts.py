@@ -28,13 +28,16 @@ class PathInfo(Object, frozen=True):
     #: Why no recovery or move may write there, even if it is missing or empty.
     refusal: str = ""
     free_bytes: int = 0
+    #: The directories above it whose backups lack its files, as a symbolic link leads out of them.
+    outside_of: tuple[str, ...] = ()
 
 
 class PathDetails(Object, frozen=True):
-    """What a client learns about a path of one node. The first two are from its ``PathInfo``."""
+    """What a client learns about a path of one node. The first three are from its ``PathInfo``."""
 
     left_out: str = ""
     share: str = ""
+    outside_of: tuple[str, ...] = ()
     #: The recorded path that is this one or contains it, and the services that keep data there.
     record: str = ""
     services: tuple[str, ...] = ()
@@ -47,6 +50,8 @@ class PathsRecord(Object, frozen=True):
 
     node_id: str = ""
     services: dict[str, str] = {}
+    #: The node has the user's own copies, which take the place of the services' records on other nodes.
+    adopts: bool = False
 
 
 class HostsQuery(Object, frozen=True):

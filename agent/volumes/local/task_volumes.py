@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.store import VolumeDamaged
-from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, source_of
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.log import get_logger
@@ -50,6 +51,10 @@ class TaskVolumes:
         for volume in task.volumes:
             if is_path(volume.name):
                 await self._host.paths.require_for_task(volume)
+        if PROJECT_LABEL in task.service_labels:
+            recorded = decode_paths(task.service_labels.get(PATHS_LABEL, ""))
+            for source in filter(None, map(source_of, task.spec.container_spec.mounts)):
+                await self._host.paths.require_no_received_link(source, is_recorded=source in recorded)
 
     async def mount(self, task: Task) -> None:
         """Mounts the task's volumes again, as the host may have restarted since its container was created."""

@@ -19,6 +19,7 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgu
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.durable import exchange_durably, rename_durably, write_durably
 from pyswarm.common.system.programs import output_of
+from pyswarm.common.text import escaped
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import TaskVolume
 
@@ -83,6 +84,18 @@ class HostPaths:
             raise FailedPrecondition(
                 f"{volume.name} {reason}: mount its disk or put it back, or see 'pyswarm status'"
             )
+
+    async def require_no_received_link(self, source: str, *, is_recorded: bool) -> None:
+        """Raises FailedPrecondition if a link in data that the swarm has written here would give a task a system's
+        directory, or other files in place of recorded ones. Whoever made that data has chosen where it leads."""
+        received = {str(above) for above in Path(source).parents if (self._notes / key_of(str(above))).exists()}
+        if received:
+            seen = await self._seen(source)
+            if (is_recorded or seen.info.left_out) and received.intersection(seen.info.outside_of):
+                raise FailedPrecondition(
+                    f"a link in restored data leads {source} to {escaped(str(seen.files.path))}: "
+                    "replace the link, or mount its target"
+                )
 
     async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
         """Raises VolumeInUse if a container runs that has mounted the path or one below it."""

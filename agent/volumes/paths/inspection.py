@@ -84,6 +84,7 @@ class Inspector:
             share=escaped(holder.source) if holder.is_network else "",
             left_out=escaped(left_out),
             refusal=escaped(refusal),
+            outside_of=tuple(escaped(above) for above in _outside_of(path, real)),
         )
         shares = tuple(Path(mount.point) for mount in inside if mount.is_network)
         gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, state)), "")
@@ -151,6 +152,11 @@ def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
     """The mount that has the path. Of several at one point, the latest hides the others."""
     above = (mount for mount in reversed(mounts) if is_within(path, mount.point))
     return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
+
+
+def _outside_of(path: str, real: str) -> list[str]:
+    parents = map(str, Path(path).parents) if real != path else ()
+    return [above for above in parents if not is_within(real, os.path.realpath(above))]
 
 
 def _why_unreachable(path: str) -> str:

@@ -94,8 +94,9 @@ class HostPaths:
         """Whether a host has an outdated copy at or in one of its paths."""
         return any(host.about(path).is_outdated for host in self._hosts for path in group.paths)
 
-    def holder(self, group: Group, fitting: Sequence[Host]) -> Host | None:
-        """The host whose records hold the group, if any. Raises CliError."""
+    def holder(self, group: Group, fitting: Sequence[Host], *, may_adopt: bool) -> Host | None:
+        """The host whose records hold the group, if any. If constraints rule that out, it is the one to which the
+        user has copied the data. Raises CliError."""
         who, holders = ", ".join(group.services), self.holders(group)
         first, hosts = next(iter(holders.items()), ("", []))
         for path, others in holders.items():
@@ -107,13 +108,16 @@ class HostPaths:
             return allowed[0]
         if not hosts or not fitting:
             return None
-        copied = (h for h in fitting if h.paths.get(first) == "data" and not h.about(first).is_outdated)
-        copy = on_host(host.name, hosts[0].about(first).record or first) if (host := next(copied, None)) else ""
+        copied = [host for host in fitting if may_adopt and _has_copy(host, hosts[0], holders)]
+        with_data = [host for host in copied if any(host.paths.get(path) == "data" for path in holders)]
+        if len(with_data) > 1:
+            raise CliError(f"{who}: {first} has copies on {names_of(with_data)}: {CHOOSE}")
+        if copied:
+            return (with_data or copied)[0]
         raise CliError(
             f"{who}: {first} is on {hosts[0].name}, but constraints allow only {names_of(fitting)}: "
             f"{_move(hosts[0], first, fitting[0])}"
             + (" while the deployed service allows both" if first in self._earlier else "")
-            + (f", or use your own copy with 'pyswarm volume adopt {copy}'" if copy else "")
         )
 
     def current(self, group: Group, fitting: Sequence[Host]) -> list[Host]:
@@ -178,6 +182,14 @@ class PathsOnHost:
             if mount.is_wanted
             and (host.about(mount.path).record or (may_record and not host.about(mount.path).left_out))
         }
+        #: By path, the record that would stand for it, but has only the symbolic link that leads to its files.
+        self._linked_from = {
+            mount.path: outer
+            for mount in mounts
+            for outer in host.about(mount.path).outside_of
+            if (record := host.about(mount.path).record) != mount.path and outer in (record, *self.recorded)
+        }
+        self.recorded -= self._linked_from.keys()
 
     @property
     def new(self) -> list[str]:
@@ -186,6 +198,8 @@ class PathsOnHost:
         return [path for path in new if not any(is_below(path, outer) for outer in self.recorded)]
 
     def _is_covered(self, mount: HostPath) -> bool:
+        if mount.path in self._linked_from:
+            return False
         record = self._host.about(mount.path).record
         # An excluded path is about to lose its own record.
         is_recorded = bool(record) and not (mount.left_out and record == mount.path)
@@ -231,6 +245,8 @@ class PathsOnHost:
         """Notices with their services, for the paths that get no record for a reason that only the host knows."""
         for mount in self._mounts:
             why = self._host.about(mount.path).left_out
+            if not why and (outer := self._linked_from.get(mount.path)):
+                why = f"leads out of {outer} by a symbolic link; mount the link's target instead"
             if why and mount.is_wanted and mount.path not in self.recorded:
                 yield left_out_notice(mount.path, why), mount.service
 
@@ -243,7 +259,7 @@ class PathsOnHost:
                 continue
             if mount.has_data and mount.left_out and self._is_private(mount):
                 labels[mount.path] = path_label(mount.target, CACHE)
-            elif not writes and not mount.left_out:
+            elif not (writes or mount.left_out or mount.path in self._linked_from):
                 labels[mount.path] = path_label(mount.target, INCLUDE)
             elif mount.has_data or not writes:
                 return []
@@ -253,6 +269,12 @@ class PathsOnHost:
 def left_out_notice(path: str, why: str) -> str:
     """``why`` follows "it"."""
     return f"{path} is left out of backups, as it {why}"
+
+
+def _has_copy(host: Host, holder: Host, paths: Collection[str]) -> bool:
+    """Whether it has data wherever the holder may have some, and none that the swarm knows."""
+    is_own = host.keeps_paths and not any(host.about(p).is_outdated or host.about(p).record for p in paths)
+    return is_own and all(host.paths.get(path) == "data" or holder.paths.get(path) == "empty" for path in paths)
 
 
 def _move(source: Host, path: str, target: Host) -> str:

@@ -202,7 +202,8 @@ class _Placement:
     def _settle(self, group: Group, of_hosts: HostPaths) -> None:
         self._require_present_hosts(group, is_held=bool(of_hosts.holders(group) or self._kept(group)))
         fitting = of_hosts.with_shares(group, self._fitting(group))
-        holder = self._home(group, of_hosts, fitting) or of_hosts.holder(group, fitting)
+        may_adopt = all(map(self._keeps_data, self._names(group)))
+        holder = self._home(group, of_hosts, fitting) or of_hosts.holder(group, fitting, may_adopt=may_adopt)
         require_kept_host(group, self._kept(group), self._hosts, fitting)
         if not (holder or self._kept(group) or self._existing(group)):
             of_hosts.require_one_parent(group, fitting)
@@ -215,7 +216,8 @@ class _Placement:
                 may_record = host.keeps_paths and not (host.error and self._kept(part))
                 may_record &= any(map(self._keeps_data, self._names(part)))
                 paths = of_hosts.on(part, host, may_record=may_record)
-                self._record(part, host, paths)
+                adopts = holder is not None and any(holder not in each for each in of_hosts.holders(part).values())
+                self._record(part, host, paths, adopts=adopts)
                 self._constrain(part, host, paths, fitting)
 
     def _keeps_data(self, name: str) -> bool:
@@ -327,14 +329,14 @@ class _Placement:
             self.seeds.append(Seed(directory, host))
         return host
 
-    def _record(self, group: Group, host: Host, paths: PathsOnHost) -> None:
+    def _record(self, group: Group, host: Host, paths: PathsOnHost, *, adopts: bool) -> None:
         found = {service_name(self._project, service): paths.uses(service) for service in self._started(group)}
         uses = {name: own for name, own in found.items() if own is not None}
         self._uses |= uses
         sent = {name: encode_paths(own) for name, own in uses.items() if self._keeps_data(name)}
         if sent and not host.error:
             new = [path for path in paths.new if any(path in uses[name] for name in sent)]
-            self.recordings.append(Recording(host, sent, new))
+            self.recordings.append(Recording(host, sent, new, adopts))
         for text, service in paths.left_out():
             self._about_paths.add(text, service)
         if not host.keeps_paths and (waiting := paths.waiting(self._started(group))):

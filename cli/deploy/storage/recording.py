@@ -13,11 +13,13 @@ from pyswarm.common.volume_names import on_host
 
 
 class Recording(NamedTuple):
-    """``services`` has the values of their ``PATHS_LABEL``, by name. ``new`` are the paths without a record."""
+    """``services`` has the values of their ``PATHS_LABEL``, by name. ``new`` are the paths without a record.
+    ``adopts``: the host has the user's own copy of paths that are recorded elsewhere."""
 
     host: Host
     services: dict[str, str]
     new: list[str]
+    adopts: bool = False
 
     @property
     def new_refs(self) -> list[str]:
@@ -30,7 +32,8 @@ def record_paths(client: Client, recordings: Iterable[Recording]) -> None:
     for one in recordings:
         for ref in one.new_refs:
             emit(escaped(f"Recording {ref} as a volume; its files stay where they are"))
+        body = {"NodeID": one.host.id, "Services": one.services, "Adopts": one.adopts}
         try:
-            warn(client.post("/pyswarm/volumes/paths", {"NodeID": one.host.id, "Services": one.services}))
+            warn(client.post("/pyswarm/volumes/paths", body))
         except DaemonError as exc:
             raise failed(f"failed to record the paths of {', '.join(one.services)}", exc) from exc

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +15,7 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.common.docker.host_paths import may_hold_data
-from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.text import abridged, escaped
@@ -46,25 +46,30 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
             volumes = client.get("/pyswarm/volumes", filters=json.dumps({"service": services}))["Volumes"]
         if any(_is_local_volume(mount) for spec in specs for mount in _mounts(spec)):
             default_s = swarm_interval_s(client.get("/info")["Swarm"].get("Cluster", {}).get("Spec", {}))
-        if line := protection_line(specs, volumes, default_s, _on_shares(client, specs)):
+        if line := protection_line(specs, volumes, default_s, _labelled(client, specs)):
             emit(escaped(line))
 
 
-def _on_shares(client: Client, specs: Sequence[Json]) -> set[str]:
+def _labelled(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
     names = [spec["Name"] for spec in specs if _written_paths(spec)]
     services = client.listed("services", {"name": names}) if names else []
     labels = (each["Spec"]["Labels"].get(PATHS_LABEL, "{}") for each in services if each["Spec"]["Name"] in names)
-    return {path for text in labels for path, use in decode_paths(text).items() if use.share}
+    return {path: use for text in labels for path, use in decode_paths(text).items()}
 
 
 def protection_line(
-    specs: Sequence[Json], volumes: Sequence[Volume], default_s: int, on_shares: Collection[str] = ()
+    specs: Sequence[Json], volumes: Sequence[Volume], default_s: int, uses: Mapping[str, PathUse] | None = None
 ) -> str:
     """``volumes`` are those of the services that exist by now, and ``default_s`` is the swarm's interval.
-    ``on_shares`` are the paths on network file systems, which no host keeps."""
-    kept = [*on_shares, *(volume["Name"] for volume in volumes)]
+    ``uses`` is what their labels say of paths. No host keeps one on a network file system, and they lack a link
+    that leads out of a recorded path."""
+    kept = [*(path for path, use in (uses or {}).items() if use.share), *(volume["Name"] for volume in volumes)]
     paths = (path for spec in specs for path in _written_paths(spec))
-    unrecorded = [(path, _NO_COPY) for path in paths if not any(is_within(path, outer) for outer in kept)]
+    unrecorded = [
+        (path, _NO_COPY)
+        for path in paths
+        if not any(is_within(path, outer) for outer in kept) or (uses and path not in uses)
+    ]
     names: dict[str, set[str]] = {}
     for name, how in (*map(_of_existing, volumes), *_of_mounts(specs, volumes, default_s), *unrecorded):
         names.setdefault(how, set()).add(name)

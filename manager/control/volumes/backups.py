@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pyswarm.common import features
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.recorded_paths import FILE_LABEL, normalized
+from pyswarm.common.docker.recorded_paths import FILE_LABEL, bound_path, normalized
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.security.origin import ORIGIN
@@ -40,7 +40,7 @@ from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
-from pyswarm.manager.resources.volumes.copies import remedies
+from pyswarm.manager.resources.volumes.copies import remedies, volume_ref
 from pyswarm.manager.resources.volumes.image_mounts import with_former_mount
 from pyswarm.manager.resources.volumes.settings import check_settings
 from pyswarm.manager.resources.volumes.stranded import hostname_of
@@ -189,6 +189,10 @@ class VolumeBackups:
         await self._store.require_readers(features.REPLACED_VOLUMES)
         is_its_node = any(request.node in (volume.hostname, volume.node_id) for volume in found)
         target = await self._volumes.resolve(on_host(request.node if is_its_node else "", request.name))
+        path = target.spec.name
+        if path != request.name and all(bound_path(volume.options) != path for volume in found):
+            ref = volume_ref(self._store.view, target)
+            raise FailedPrecondition(f"volume {request.name} is a part of {ref}: name that to replace all of it")
         other = await self._source_volume(request.backup)
 
         def build(tx: Transaction) -> tuple[Operation, str]:

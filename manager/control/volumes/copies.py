@@ -16,6 +16,7 @@ from pyswarm.common.volume_names import is_path, on_host
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
+from pyswarm.manager.control.volumes.paths import adopt_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.claims import volumes_named
@@ -27,9 +28,9 @@ from pyswarm.manager.resources.volumes.copies import (
 )
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import follows
-from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_on, with_own_copy
+from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_on
 from pyswarm.manager.resources.volumes.presence import inspect_paths
-from pyswarm.manager.resources.volumes.relocation import move_claims, with_other_data
+from pyswarm.manager.resources.volumes.relocation import with_other_data
 from pyswarm.manager.resources.volumes.stranded import (
     hostname_of,
     is_gone,
@@ -41,8 +42,6 @@ from pyswarm.manager.storage.operations.targets import require_open
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
-from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
-from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_VOLUMES
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -259,12 +258,7 @@ def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[s
         if not is_gone(view, volume.node_id) and not is_path(volume.spec.name)
     ]
     for volume in volumes:
-        for service_id, slot in group.slots:
-            replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
-        if is_path(volume.spec.name):
-            outdated = tuple(copy for copy in with_own_copy(tx, volume) if copy.node_id != target)
-            volume = replace(volume, outdated=outdated)
-        move_claims(tx, volume, target, is_same_data=False)
+        adopt_copy(tx, volume, target, group.slots)
     return notes
 
 

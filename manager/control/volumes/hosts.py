@@ -15,7 +15,7 @@ from pyswarm.manager.access.users import require_bind, require_caller
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.control.volumes.paths import details_of
+from pyswarm.manager.control.volumes.paths import details_of, without_outdated
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.resources.volumes.groups import Group, Slot, slot_count
 from pyswarm.manager.resources.volumes.index import why_closed
@@ -84,7 +84,8 @@ class HostSearch:
             await slices.pause()
             host = _host(node, fits[node.id], answers, len(query.paths))
             details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
-            host = replace(host, keeps_paths=node.id in keeping, path_details=tuple(details))
+            states = without_outdated(view, node.id, query.paths, host.paths)
+            host = replace(host, paths=states, keeps_paths=node.id in keeping, path_details=tuple(details))
             has_room = tuple(not Capacity(view, [node]).obstacle(group, node.id) for group in groups)
             hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
         return list_reply(hosts)

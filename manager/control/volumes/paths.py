@@ -1,6 +1,6 @@
 """Records the paths that a Compose project writes to, tells its client about them, and forgets them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -17,16 +17,25 @@ from pyswarm.manager.access.users.rights import require_bind, require_owner
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.copies import is_lost, volume_ref
-from pyswarm.manager.resources.volumes.groups import group_of
+from pyswarm.manager.resources.volumes.copies import is_lost, remedies, volume_ref
+from pyswarm.manager.resources.volumes.groups import Slot, group_of
 from pyswarm.manager.resources.volumes.mounts import innermost
-from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_copies, outdated_on
+from pyswarm.manager.resources.volumes.outdated import (
+    forget_copy,
+    outdated_copies,
+    outdated_on,
+    outdated_paths,
+    with_own_copy,
+)
 from pyswarm.manager.resources.volumes.paths import Uses, paths_on, record_paths, recordable, with_path_options
-from pyswarm.manager.resources.volumes.presence import as_inspected, inspect_paths
+from pyswarm.manager.resources.volumes.presence import as_inspected, inspect_paths, is_in_place
+from pyswarm.manager.resources.volumes.relocation import move_claims
 from pyswarm.manager.resources.volumes.stopped import tasks_using
-from pyswarm.manager.storage.operations.steps import require_upgraded
+from pyswarm.manager.storage.operations.steps import require_idle, require_upgraded, running_on
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -59,7 +68,9 @@ class PathRecords:
         require_upgraded(node := view.nodes.find(asked.node_id), features.HOST_PATHS)
         await self._store.require_readers(features.HOST_PATHS)
         infos = await inspect_paths(self._queries, node.id, paths)
-        warnings = await self._store.update(lambda tx: _record(tx, node, uses, infos), reason="record paths")
+        warnings = await self._store.update(
+            lambda tx: _record(tx, node, uses, infos, adopts=asked.adopts), reason="record paths"
+        )
         return pb.WarningsReply(warnings=warnings)
 
 
@@ -76,8 +87,9 @@ def _may_see(caller: User | None, service_name: str) -> bool:
     return caller is None or not caller.stacks or service_name.startswith(tuple(f"{s}_" for s in caller.stacks))
 
 
-def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:
+def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo], *, adopts: bool) -> list[str]:
     view, before = tx.view, paths_on(tx.view, node.id)
+    notes = _adopt_copies(tx, node, uses, infos) if adopts else []
     for name, own in uses.items():
         for path, use in own.items():
             _require_here(view, name, path, node)
@@ -92,11 +104,47 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
         tx.update(as_inspected(records[path], infos[path]))
         for volume, copy in outdated_on(view, node.id, path):
             forget_copy(tx, volume.uid, copy)
-    return [
+    for path in sorted(before.keys() & infos.keys()):
+        volume = records[path]
+        if volume.has_data and not is_in_place(volume, infos[path]) and running_on(view, volume.id) is None:
+            tx.update(missing := as_inspected(volume, infos[path]))
+            ref, ways = volume_ref(view, missing), remedies(view, missing)
+            notes.append(f"{ref} is missing, so its services wait until it is back; otherwise {ways}")
+    return notes + [
         f"the settings of {path} have no effect, as it is a part of {outer}"
         for path in sorted({path for own in uses.values() for path, use in own.items() if use.options})
         if (outer := innermost(records, path)) not in ("", path)
     ]
+
+
+def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:
+    """A record that other services use too stays where it is."""
+    view, notes = tx.view, []
+    for volume in [v for v in view.volumes.values() if v.spec.name in infos and v.node_id != node.id]:
+        path, names = volume.spec.name, {claim.service_name for claim in volume.claims}
+        stems = {name.partition("_")[0] for name in names & uses.keys()}
+        others = (n for n in names - uses.keys() if view.services.by_name(n) or n.partition("_")[0] not in stems)
+        if not stems or any(others) or innermost(paths_on(view, node.id), path):
+            continue
+        if volume.is_missing and infos[path].state is not PathState.DATA:
+            raise FailedPrecondition(f"{volume_ref(view, volume)} is missing: {remedies(view, volume)}")
+        _require_usable(view, node, path, infos[path])
+        require_idle(view, volume.id)
+        ref = on_host(node.description.hostname, path)
+        notes.append(f"{ref} is used from now on, as the constraints rule out {volume_ref(view, volume)}")
+        # The client has seen that a path which was not copied is empty.
+        copied = replace(volume, has_data=infos[path].state is not PathState.MISSING)
+        adopt_copy(tx, copied, node.id, group_of(view, volume).slots)
+    return notes
+
+
+def adopt_copy(tx: Transaction, volume: Volume, node_id: str, slots: Iterable[Slot]) -> None:
+    """Has the slots continue with what another node has under the volume's name."""
+    for service_id, slot in slots:
+        replace_tasks(tx, service_id, slot, volume.node_id, VOLUME_ADOPTED)
+    if is_path(volume.spec.name):
+        volume = replace(volume, outdated=tuple(c for c in with_own_copy(tx, volume) if c.node_id != node_id))
+    move_claims(tx, volume, node_id, is_same_data=False)
 
 
 def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
@@ -106,8 +154,9 @@ def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
     if record and all(v.node_id != node.id for v in own if v.spec.name == record):
         ref, hostname = volume_ref(view, next(v for v in own if v.spec.name == record)), node.description.hostname
         raise FailedPrecondition(
-            f"{service_name} keeps its data in {ref}: move that with 'pyswarm volume move {ref} {hostname}', or "
-            f"use what {hostname} has with 'pyswarm volume adopt {on_host(hostname, record)}'"
+            f"{service_name} keeps its data in {ref}, and may share it: once no deployed service rules "
+            f"{hostname} out, move that with 'pyswarm volume move {ref} {hostname}', or use what {hostname} has "
+            f"with 'pyswarm volume adopt {on_host(hostname, record)}'"
         )
 
 
@@ -132,6 +181,17 @@ def _is_outdated(view: View, node_id: str, path: str) -> bool:
     )
 
 
+def without_outdated(
+    view: View, node_id: str, paths: Sequence[str], states: Sequence[PathState]
+) -> tuple[PathState, ...]:
+    """A client of release 0.4 reads no details, and takes the oldest host that has data."""
+    names = [path for path, at in outdated_paths(view) if at == node_id]
+    return tuple(
+        PathState.MISSING if innermost(names, path) and _is_outdated(view, node_id, path) else state
+        for path, state in zip(paths, states, strict=False)
+    )
+
+
 def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[PathInfo]) -> list[PathDetails]:
     """What the caller may know of a node's paths. ``infos`` is empty if the node has not answered."""
     records, caller, found = paths_on(view, node_id), require_caller(view, ORIGIN.get()), []
@@ -148,6 +208,8 @@ def details_of(view: View, node_id: str, paths: Sequence[str], infos: Sequence[P
             details = replace(details, left_out="is a link to a network file system")
         elif info is not None:
             details = replace(details, left_out=info.left_out, share=info.share)
+        if info is not None:
+            details = replace(details, outside_of=tuple(p for p in info.outside_of if is_within(path, p)))
         found.append(details)
     return found
 

@@ -82,9 +82,12 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
 
 def unrecorded_binds(service: Service) -> list[Mount]:
     """The bind mounts that show whatever the task's host has: neither a recorded path nor a known share."""
-    known = (*service.paths, *(path for path, _ in shares_in(service.spec.labels.get(PATHS_LABEL, ""))))
+    label = service.spec.labels.get(PATHS_LABEL, "")
+    known = (*service.paths, *(path for path, _ in shares_in(label)))
     binds = (mount for mount in service.spec.task_template.container_spec.mounts if mount.type == "bind")
-    return [mount for mount in binds if not innermost(known, source_of(mount))]
+    # The label lacks a link that leads out of a recorded path.
+    named = decode_paths(label)
+    return [m for m in binds if not innermost(known, source_of(m)) or (named and source_of(m) not in named)]
 
 
 @lru_cache(maxsize=1024)

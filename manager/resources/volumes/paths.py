@@ -256,5 +256,6 @@ def inclusion(service: Service, source: str = "") -> str:
     if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
         return ""
     if not mount.read_only and PATHS_LABEL not in service.spec.labels:
-        return f"run 'pyswarm compose up' again, so that the swarm keeps {mount.source}"
-    return f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"
+        return f"run 'pyswarm compose up' again, which has the swarm keep {mount.source} or says why it cannot"
+    advice = f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"
+    return advice if mount.read_only else f"{advice}, unless 'pyswarm compose up' names another obstacle"

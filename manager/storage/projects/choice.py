@@ -8,9 +8,11 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
+from pyswarm.common.volume_names import is_path
 from pyswarm.manager.resources.volumes.copies import Copy
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.storage.backups import records, replacement
+from pyswarm.manager.storage.operations.path_targets import recorded_inside
 from pyswarm.manager.storage.projects import data
 from pyswarm.manager.storage.recovery.moments import CopyChooser
 from pyswarm.manager.store.state import View
@@ -43,6 +45,8 @@ def choose(view: View, project: str, request: ProjectRestoreRequest) -> Choice:
         source = view.volumes.get(kept_id) if request.replaced else copy.backup if copy is not None else None
         if source is None:
             left_out.append(Part(volume=name, reason=_why_none(request)))
+        elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
+            left_out.append(Part(volume=name, reason=f"it contains {inner[0].spec.name}, which is kept by itself"))
         elif data.is_shared(view, volume, project):
             backup_id = source.original_id if isinstance(source, Backup) else ""
             left_out.append(Part(volume=name, backup_id=backup_id, reason="other services keep data in it too"))

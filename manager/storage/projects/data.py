@@ -22,13 +22,16 @@ def services_of(view: View, project: str) -> list[Service]:
 
 def volumes_of(view: View, project: str) -> list[Volume]:
     """What its services keep data in, and its unused volumes. Without caches and replaced data."""
+    # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
+    deployed = {s.name for d in view.deployments.values() if d.spec.name == project for s in d.spec.services}
 
     def is_own(volume: Volume) -> bool:
         if users := _stacks_using(view, volume):
             return project in users
         if is_path(volume.spec.name):
             # It has no labels, but remembers its services.
-            return any(claim.service_name.startswith(f"{project}_") for claim in volume.claims)
+            names = (claim.service_name for claim in volume.claims)
+            return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
         return volume.spec.labels.get(STACK_LABEL) == project and KEPT_INFIX not in volume.spec.name
 
     whole = (each for each in view.volumes.values() if each.has_data and not each.restore.is_incomplete)

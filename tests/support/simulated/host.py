@@ -38,6 +38,7 @@ class Directory:
     is_unused: bool = False
     #: Made by somebody else on its engine.
     is_foreign: bool = False
+    options: dict[str, str] = field(default_factory=dict)
     used_bytes: int = 1
     #: Its data at the moment of the last set.
     snapshot: Data = ()
@@ -141,6 +142,7 @@ class Host:
                 name=name,
                 driver="local",
                 scope="local",
+                options=each.options,
                 mountpoint=f"/volumes/{name}",
                 labels=each.labels if each.is_foreign else {**each.labels, VOLUME_LABEL: ""},
                 used_by=tuple(container.task.id for container in self.users(name)),

@@ -218,3 +218,21 @@ async def test_a_large_library_is_not_walked_again(host: PathHost, monkeypatch: 
     filled(host.srv / "media" / "db", "new")
     second = await host.sources.surveys([media, database])
     assert (second[media], second[database] != first[database]) == (first[media], True)
+
+
+async def test_a_link_in_received_data_gives_a_task_nothing_else(host: PathHost) -> None:
+    app, own = host.srv / "app", filled(host.srv / "own")
+    moved = await received(host, app)
+    with host.paths.staged(str(app)) as staged:
+        for directory in (staged, own):
+            (directory / "system").symlink_to(filled(host.root / "etc"))
+            (directory / "other").symlink_to(filled(host.srv / "other"))
+            (directory / "inner").symlink_to("rows")
+    await host.do(actions.INSTALL_MOVE, moved)
+    assert (await host.info(app / "other")).outside_of == (str(app),)
+    for name, is_recorded in (("system", False), ("system/new", False), ("other", True)):
+        await host.paths.require_no_received_link(str(own / name), is_recorded=is_recorded)
+        with pytest.raises(FailedPrecondition, match="a link in restored data leads"):
+            await host.paths.require_no_received_link(str(app / name), is_recorded=is_recorded)
+    await host.paths.require_no_received_link(str(app / "inner"), is_recorded=True)
+    await host.paths.require_no_received_link(str(app / "other"), is_recorded=False)

@@ -13,7 +13,9 @@ from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
 from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeDescription, Volume
+from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import Obstacle
+from pyswarm.manager.control.volumes.paths import without_outdated
 
 DATA = "/srv/app/data"
 
@@ -397,3 +399,95 @@ def test_the_plan_names_the_label_for_a_path_that_is_only_read(user: User) -> No
     user.up(labels={"pyswarm.path./conf": "include"}, db=[f"{DATA}:/data", "/srv/conf:/conf:ro"])
     user.run("volume backup /srv/conf")
     user.run(f"node failover --dry-run {host.name}")
+
+
+def _up_on(user: User, host: Host, project: str = "app", *, is_ok: bool = True) -> str:
+    deploy = {"placement": {"constraints": [f"node.hostname=={host.name}"]}}
+    service = {"image": "db", "pull_policy": "never", "volumes": [f"{DATA}:/data"], "deploy": deploy}
+    user.world.write_project({"db": service}, {})
+    return user.run(f"compose -p {project} up -d", is_ok=is_ok)
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_new_constraint_leads_to_a_copy_that_the_user_has_made(user: User, is_down: bool) -> None:
+    former, target = user.world.hosts[1:]
+    _up_on(user, former)
+    user.write(1)
+    if is_down:
+        user.run("compose down")
+    assert "constraints allow only" in _up_on(user, target, is_ok=False)
+    target.volumes[DATA] = Directory((1, 2))
+    assert f"{target.name}:{DATA} is used from now on" in _up_on(user, target)
+    assert (user.home(), user.started_on[-1], former.volumes[DATA].data) == (target, (1, 2), (1,))
+    _up_on(user, former, is_ok=False)
+
+
+def test_a_new_constraint_does_not_take_another_project_to_a_copy(user: User) -> None:
+    former, target = user.world.hosts[1:]
+    _up_on(user, former)
+    user.write(1)
+    user.up("other")
+    target.volumes[DATA] = Directory((7,))
+    assert "may share it" in _up_on(user, target, is_ok=False)
+    assert user.records[DATA].node_id == former.node_id
+
+
+def test_up_says_that_a_path_was_deleted_while_its_project_was_down(user: User) -> None:
+    user.up()
+    host = user.write(1)
+    user.run("compose down -v")
+    del host.volumes[DATA]
+    command = f"volume rm {host.name}:{DATA}"
+    assert f"start empty with 'pyswarm {command}'" in user.up()
+    assert len(user.started_on) == 1
+    user.run(command)
+    user.world.wait(20)
+    assert user.started_on == [(), ()]
+
+
+def test_a_client_without_details_is_not_shown_an_outdated_copy(user: User) -> None:
+    user.up()
+    former = user.write(1)
+    (target,) = user.others(former)
+    user.run(f"volume move {DATA} {target.name}")
+    paths, states = [DATA, f"{DATA}/logs", "/srv/app"], [PathState.DATA] * 3
+    view = user.world.store.view
+    assert without_outdated(view, target.node_id, paths, states) == tuple(states)
+    assert without_outdated(view, former.node_id, paths, states) == (*[PathState.MISSING] * 2, PathState.DATA)
+
+
+def test_a_project_is_restored_without_a_parent_that_has_no_schedule(user: User) -> None:
+    user.run("swarm update --volume-backup-every 60s")
+    user.up(db=[f"{DATA}:/data"], files=["/srv/app:/files"])
+    user.write(1).volumes["/srv/app"].used_bytes = 21 * 10**9
+    user.world.wait(200)
+    user.run("swarm update --volume-backup-every 0")
+    user.run("compose backup")
+    user.write(1, 2)
+    said = user.run("compose restore --force")
+    assert f"/srv/app stays as it is: it contains {DATA}" in said
+    user.run(said.partition("Bring it back: pyswarm ")[2].splitlines()[0] + " --force")
+    assert user.started_on[-2:] == [(1,), (1, 2)]
+
+
+def test_a_restore_leaves_the_path_of_a_project_with_a_longer_name(user: User) -> None:
+    user.up("app_old")
+    host = user.write(1)
+    user.back_up()
+    user.write(1, 2)
+    user.run("compose -p app_old down")
+    user.up(db=["/srv/new:/data"])
+    user.run("volume backup /srv/new")
+    user.run("compose restore --force")
+    assert host.volumes[DATA].data == (1, 2)
+
+
+def test_a_bound_volume_does_not_stand_for_its_parent_in_a_replacement(user: User) -> None:
+    options = {"type": "none", "o": "bind", "device": f"{DATA}/uploads"}
+    service = {"image": "db", "pull_policy": "never", "volumes": [f"{DATA}:/data", "uploads:/uploads"]}
+    user.world.write_project({"db": service}, {"uploads": {"driver_opts": options}})
+    user.run("compose up -d")
+    host, backup_id = user.write(1), user.back_up()
+    host.volumes["app_uploads"] = Directory(options=options)
+    said = user.run(f"volume restore --replace {backup_id} app_uploads", is_ok=False)
+    assert f"is a part of {host.name}:{DATA}" in said

@@ -23,7 +23,7 @@ class Swarm:
         self.data: dict[str, set[str]] = {"h1": set(), "h2": set(), "h3": set()}
         self.records: dict[tuple[str, str], set[str]] = {}
         self.outdated: set[tuple[str, str]] = set()
-        self.facts: dict[tuple[str, str], dict[str, str]] = {}
+        self.facts: dict[tuple[str, str], dict[str, Any]] = {}
         self.down: set[str] = set()
         self.is_upgraded = True
         self.deployed: dict[str, Any] = {}
@@ -76,7 +76,7 @@ class Swarm:
 
     def up(self, **services: Any) -> Placed:
         placed = self.plan(**services)
-        for host, labels, new in placed.recordings:
+        for host, labels, new, _ in placed.recordings:
             for path in new:
                 users = {n for n, text in labels.items() if any(is_within(p, path) for p in decode_paths(text))}
                 self.records[host.name, path] = users
@@ -173,9 +173,27 @@ def test_a_constraint_does_not_lead_to_an_outdated_copy(swarm: Swarm) -> None:
     for name in ("a", "renamed"):
         with pytest.raises(CliError, match="move it with 'pyswarm volume move h3:/srv/a h1'"):
             swarm.plan(**{name: on("h1", "/srv/a:/d")})
+
+
+def test_a_constraint_leads_to_a_copy_of_the_user_only_if_that_is_whole(swarm: Swarm) -> None:
+    mounts = ("/srv/a:/a", "/srv/b:/b")
+    swarm.up(a=on("h1", *mounts))
     swarm.data["h2"] = {"/srv/a"}
-    with pytest.raises(CliError, match="or use your own copy with 'pyswarm volume adopt h2:/srv/a'"):
-        swarm.plan(a=on("h2", "/srv/a:/d"))
+    with pytest.raises(CliError, match="constraints allow only h2"):
+        swarm.plan(a=on("h2", *mounts))
+    swarm.data["h2"].add("/srv/b")
+    assert [(one.host.name, one.adopts) for one in swarm.plan(a=on("h2", *mounts)).recordings] == [("h2", True)]
+    assert [(one.host.name, one.adopts) for one in swarm.plan(a=list(mounts)).recordings] == [("h1", False)]
+
+
+def test_a_link_out_of_a_recorded_path_does_not_count_as_backed_up(swarm: Swarm) -> None:
+    swarm.data["h2"] = {"/srv/app/db"}
+    swarm.facts["h2", "/srv/app/db"] = {"OutsideOf": ["/srv/app", "/srv"]}
+    assert new(swarm.plan(a=["/srv/app/db:/db"])) == ["h2:/srv/app/db"]
+    for _ in range(2):
+        placed = swarm.up(a=["/srv/app/db:/db"], b=["/srv/app:/app"])
+        assert (pin(placed), uses(placed), swarm.records.keys()) == ("h2", {}, {("h2", "/srv/app")})
+        assert any("leads out of /srv/app by a symbolic link" in notice for notice in placed.notices)
 
 
 def test_a_record_counts_while_its_disk_is_not_mounted_or_its_host_is_down(swarm: Swarm) -> None:

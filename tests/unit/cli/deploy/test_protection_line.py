@@ -3,6 +3,7 @@
 from typing import Any
 
 from pyswarm.cli.deploy.storage.summary import protection_line
+from pyswarm.common.docker.recorded_paths import PathUse
 
 
 def service(*mounts: dict[str, Any]) -> dict[str, Any]:
@@ -59,8 +60,10 @@ def test_a_synchronous_standby_is_named_as_such() -> None:
 
 
 def test_a_path_goes_by_the_record_that_contains_it() -> None:
-    binds = [{"Type": "bind", "Source": path} for path in ("/srv/a/db/", "/mnt/nas", "/var/log/a")]
+    binds = [{"Type": "bind", "Source": path} for path in ("/srv/a/db/", "/srv/a/link", "/mnt/nas", "/var/log/a")]
     specs = [service(*binds, mount("bound", type="none", o="bind", device="/srv/a"))]
-    assert protection_line(specs, [listed("/srv/a", BackupEvery=3600)], 3600, ["/mnt/nas"]) == (
-        "Data: backup every 1h: /srv/a; no copy on another host: /var/log/a ('pyswarm status' says what to do)"
+    uses = {"/srv/a": PathUse(), "/srv/a/db": PathUse(), "/mnt/nas": PathUse(share="nas:/")}
+    assert protection_line(specs, [listed("/srv/a", BackupEvery=3600)], 3600, uses) == (
+        "Data: backup every 1h: /srv/a; no copy on another host: /srv/a/link, /var/log/a "
+        "('pyswarm status' says what to do)"
     )
