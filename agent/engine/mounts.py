@@ -52,7 +52,8 @@ def user_mount(given: Mount) -> dict[str, Any]:
 
 
 def _bind(options: BindOptions) -> dict[str, Any]:
-    found: dict[str, Any] = {"Propagation": options.propagation or "rprivate"}
+    # The engine's default is rslave for a source above or below its own directory, where it refuses rprivate.
+    found: dict[str, Any] = {"Propagation": options.propagation} if options.propagation else {}
     for key, wanted in (
         ("NonRecursive", options.non_recursive),
         ("ReadOnlyNonRecursive", options.read_only_non_recursive),

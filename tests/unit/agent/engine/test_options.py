@@ -226,7 +226,7 @@ def test_mounts_are_listed_after_secrets_and_configs() -> None:
         },
         {
             "Type": "bind", "Source": "/srv", "Target": "/a", "ReadOnly": True,
-            "BindOptions": {"Propagation": "rprivate"},
+            "BindOptions": {},
         },
         {
             "Type": "volume", "Source": "data", "Target": "/b", "ReadOnly": False,
