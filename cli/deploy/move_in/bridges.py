@@ -19,6 +19,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, ForeignContainer, ForeignHost, ForeignNetwork
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
+from pyswarm.common.docker.traefik import NETWORK_LABEL, is_routed, traefik_labels
 from pyswarm.common.text import escaped
 
 #: Unlike a bridge, an overlay network does not lead out of its host. This one does.
@@ -132,11 +133,17 @@ class SharedBridges:
         """Connects a container to an overlay network, which only the gateway of its own host can. A fixed address
         was in the bridge's subnet, and is dropped."""
         aliases, reason = sorted(set(settings.get("Aliases") or ())), ""
-        connected = self._inspect(container_id)["NetworkSettings"]["Networks"] or {}
+        inspected = self._inspect(container_id)
+        connected, labels = inspected["NetworkSettings"]["Networks"] or {}, inspected["Config"]["Labels"] or {}
+        needs_egress = connected.keys() <= {name} and not (self._overlay(name) or {}).get("Internal")
+        if needs_egress and is_routed(labels) and NETWORK_LABEL not in traefik_labels(labels):
+            # Traefik might choose that network, on which it reaches nothing.
+            needs_egress = False
+            warn(None, [escaped(f"{container_name} cannot connect out of the swarm, as it lacks {NETWORK_LABEL}")])
         if name in connected:
             self._disconnect(container_id, name)
         try:
-            if _EGRESS not in connected and not (self._overlay(name) or {}).get("Internal"):
+            if needs_egress:
                 self._engine.post(f"/networks/{_EGRESS}/connect", {"Container": container_id})
             if self._client.get("/info")["Swarm"]["NodeID"] == self._host.id:
                 body = {"Container": container_id, "EndpointConfig": {"Aliases": aliases}}
