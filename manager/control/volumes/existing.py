@@ -5,7 +5,9 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL, VOLUME_LABEL
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged
 from pyswarm.common.types import (
@@ -55,6 +57,7 @@ async def record_existing(
     for node_id, infos in answers.replies.items():
         for info in infos:
             if info.name in listed and "device" not in info.options:
+                _require_unused(store.view, spec, info, hostnames[node_id])
                 listed[info.name][node_id] = info
 
     def claim(tx: Transaction) -> None:
@@ -81,6 +84,18 @@ async def record_existing(
             f"{abridged(unknown, _MAX_SHOWN)}: {spec.name} starts without that data"
         )
     return warnings
+
+
+def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: str) -> None:
+    """Raises FailedPrecondition if the service would be led to data that Docker Compose still has containers on.
+    No task has used a volume without a record. ``compose up`` has asked the hosts itself."""
+    stack = spec.labels[STACK_LABEL]
+    is_composes = info.used_by and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
+    if is_composes and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
+        raise FailedPrecondition(
+            f"containers on {hostname} use Docker Compose's volume {info.name}: use "
+            f"'pyswarm compose -p {stack} up --move-in', or run 'docker compose -p {stack} down' there first"
+        )
 
 
 def _may_have_data(view: View, spec: ServiceSpec, present: Service | None) -> bool:

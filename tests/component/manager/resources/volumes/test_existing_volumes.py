@@ -51,6 +51,18 @@ async def test_each_service_of_a_stack_prefers_that_host() -> None:
             assert await hosts_of(cluster, spec(name, STACK)) == ([], ["h3"])
 
 
+async def test_a_stack_is_not_led_to_a_volume_that_docker_compose_still_uses() -> None:
+    async with running(2) as (cluster, hosts):
+        labels = {"com.docker.compose.project": "shop"}
+        hosts[1].has("shop_data", labels=labels, used_by=("old",))
+        with pytest.raises(FailedPrecondition, match="containers on h2 use Docker Compose's volume shop_data"):
+            await hosts_of(cluster, spec("shop_db", STACK))
+        hosts[1].has("shop_data", labels=labels)
+        assert await hosts_of(cluster, spec("shop_db", STACK)) == ([], ["h2"])
+        hosts[1].has("shop_data", labels=labels, used_by=("task",))
+        assert await hosts_of(cluster, spec("shop_dump", STACK)) == ([], ["h2"])
+
+
 @pytest.mark.parametrize("by_constraint", [True, False])
 async def test_a_constraint_or_an_adoption_chooses_among_several(by_constraint: bool) -> None:
     async with running(3) as (cluster, hosts):
