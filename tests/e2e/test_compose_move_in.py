@@ -17,6 +17,15 @@ from support.volume_commands import pyswarm
 pytestmark = pytest.mark.e2e
 
 MOVE_IN = ("up", "--move-in", "--yes", "--no-build", "--pull", "never")
+#: The command ``pyswarm``. Its first argument is a command that runs after the plan was made.
+_CRON = """
+import json, subprocess, sys
+from pyswarm.cli.commands.compose import move_in
+from pyswarm.cli.start import main
+command, prepare = json.loads(sys.argv.pop(1)), move_in.prepare
+move_in.prepare = lambda *args: (subprocess.run(command, check=True), prepare(*args))
+main()
+"""
 
 
 def serves(server: ComposeServer, host: str, port: int) -> None:
@@ -129,6 +138,50 @@ def test_the_old_project_runs_again_if_ours_is_not_healthy(
         server.docker_compose("exec", "-T", "web", "sh", "-c", "ping -c1 db && ping -c1 store")
         server.docker_compose("up", "-d", "--pull", "never")
         assert server.old_containers()["db"]["Id"] == old["db"]["Id"]
+
+
+@pytest.mark.long
+def test_down_undoes_a_move_that_was_interrupted(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("undone", 18477), tmp_path / "copy") as server:
+        old = server.old_containers()
+        rows = server.rows(SERVER, old["db"]["Id"])
+        # The client is killed at the first change that the journal lacks.
+        (journal := tmp_path / "journal").touch()
+        while "/services/create undone_web" not in journal.read_text():
+            done = server.compose(*MOVE_IN, client=(sys.executable, killed_client.__file__, str(journal)))
+            assert done.returncode in (-signal.SIGKILL, 128 + signal.SIGKILL), done.stdout
+        (server.copy / ".env").write_text("PASSWORD=edited\n")
+        said = server.compose(*MOVE_IN).stdout
+        assert "'pyswarm compose down' returns to Docker Compose" in said
+        assert "docker compose up" not in said
+        assert "without --volumes" in server.compose("down", "-v").stdout
+
+        assert "runs with Docker Compose on h2 as before" in server.succeeds("down")
+
+        for service, now in server.old_containers().items():
+            assert now["HostConfig"]["RestartPolicy"] == old[service]["HostConfig"]["RestartPolicy"]
+        server.wait_for_rows(SERVER, old["db"]["Id"], rows)
+        serves(server, SERVER, 18477)
+
+
+@pytest.mark.long
+def test_nothing_starts_beside_containers_that_came_later(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("later", 18478), tmp_path / "copy") as server:
+        (tmp_path / "cron.py").write_text(_CRON)
+        run = ["docker", f"--host=unix://{cluster.lab.engine(SERVER)}", "run", "-d", "--name=cron", "--init"]
+        run += ["--network=none", "--volume=later_data:/data", "busybox", "sleep", "999"]
+        try:
+            said = server.compose(*MOVE_IN, client=(sys.executable, str(tmp_path / "cron.py"), json.dumps(run)))
+        finally:
+            cluster.lab.docker(SERVER, "rm", "-f", "cron", check=False)
+        assert "the container cron on h2 writes to later_data" in said.stdout
+        assert "runs with Docker Compose on h2 as before" in said.stdout
+
+        server.succeeds(*MOVE_IN)
+        number = server.compose("history", "--format={{.Number}}").stdout.split()[-1]
+        server.succeeds("down")
+        server.docker_compose("create", "--pull", "never", "db", check=False)
+        assert "a rollback would start the project beside them" in server.compose("rollback", number).stdout
 
 
 @pytest.mark.long

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
+from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import filters_of, listed, remove_services, swarm_if_admin
-from pyswarm.cli.commands.compose.project import project_name
+from pyswarm.cli.commands.compose.project import current_project, project_name
 from pyswarm.cli.commands.compose.targets import timeout_option
 from pyswarm.cli.commands.stack.rm import remove_stack, wait_for_tasks
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
@@ -27,6 +28,7 @@ from pyswarm.common.types.replacement import KEPT_INFIX
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
+    from pyswarm.cli.deploy.move_in.record import Move
 
 #: How long hosts may take to remove the containers of tasks that have ended.
 _IN_USE_TIMEOUT_S = 30.0
@@ -45,6 +47,7 @@ _POLL_S = 0.5
 def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes: bool) -> None:
     """Remove a project's services, networks, secrets and configs, or only the named services. They stop in the
     reverse order of depends_on."""
+    from pyswarm.cli.deploy.move_in.record import load_move
     from pyswarm.cli.deploy.ownership import is_foreign
 
     if services and volumes:
@@ -63,11 +66,38 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     # Refused before the services are gone.
     if volumes and swarm_if_admin(client) is None:
         raise CliError("only an admin can remove volumes: run 'compose down' without --volumes")
+    move = load_move(client, name)
+    if move is not None and not move.is_finished and _undo_move(client, name, move, timeout, volumes=volumes):
+        return
     remove_project(client, name, timeout)
     if volumes:
         if lock.token:
             client.delete(project_path(name, "deployments"))
         fail_with(remove_volumes(client, name))
+
+
+def _undo_move(client: Client, name: str, move: Move, timeout_s: int | None, *, volumes: bool) -> bool:
+    """The old containers of an interrupted move lack their networks and restart policies, so nothing else would
+    make them run again. Returns False if none of them is left, or their data is outdated."""
+    from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
+    from pyswarm.cli.deploy.move_in.way_back import go_back, has_left
+
+    if swarm_if_admin(client) is None:
+        raise CliError(f"the move of {name} from Docker Compose is not finished, and only an admin can undo it")
+    hosts = foreign_hosts(client)
+    home = next((host for host in hosts if host.id == move.node_id), None)
+    present = {each.id for each in home.containers} if home else set()
+    left = tuple(each for each in move.containers if each.id in present)
+    if home is None or not (left or home.error) or has_left(client, name, home):
+        return False
+    if volumes:
+        raise CliError(f"the volumes of {name} are still those of Docker Compose: run 'down' without --volumes")
+    project = current_project()
+    remove_project(client, name, timeout_s)
+    if home.error:
+        raise CliError(f"{name} can return to Docker Compose once {home.hostname} answers: repeat this then")
+    emit_lines([go_back(client, project, replace(move, containers=left), hosts)])
+    return True
 
 
 def remove_project(client: Client, name: str, timeout_s: int | None = None) -> None:

@@ -79,12 +79,15 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         _show(client, project, number or 0, with_data=data, waits=False)
         return
     from pyswarm.cli.deploy.history.rollback import apply, remove_added
+    from pyswarm.cli.deploy.move_in.guard import require_no_compose
     from pyswarm.cli.deploy.project_data import restore
     from pyswarm.cli.deploy.snapshot import poll_snapshot
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     with project_lock(client, project, "compose rollback") as lock:
         plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
+        if any(step.is_created for step in plan.services):
+            require_no_compose(client, project, "a rollback would start the project beside them")
         if data and not (force or is_confirmed(client)):
             raise CliError("nothing was rolled back")
         recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"

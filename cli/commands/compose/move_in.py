@@ -2,8 +2,10 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from functools import partial
+from typing import Any, NoReturn
 
+from click import Abort
 from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
@@ -11,22 +13,22 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.selection import Selection, checked_project, selection_of
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.move_in.backup import back_up
 from pyswarm.cli.deploy.move_in.bridges import SharedBridges
-from pyswarm.cli.deploy.move_in.guard import left_bridges, remove_bridges, silent_hosts
-from pyswarm.cli.deploy.move_in.hosts import NodeEngine
+from pyswarm.cli.deploy.move_in.guard import LeftBridge, query_of, remove_bridges, require_vacated, silent_hosts
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.deploy.move_in.old_project import OldProject
 from pyswarm.cli.deploy.move_in.plan import MovePlan, plan_lines, plan_move, prepare
-from pyswarm.cli.deploy.move_in.record import Move, forget_move, save_move
+from pyswarm.cli.deploy.move_in.record import Move, load_move, save_move, unfinished_move
 from pyswarm.cli.deploy.move_in.survey import survey
+from pyswarm.cli.deploy.move_in.way_back import go_back
 from pyswarm.cli.deploy.plan import Planner
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
-from pyswarm.cli.tasks.states import has_ended
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.text import escaped
 
 #: These would leave a part of the project behind, or change its images.
@@ -43,103 +45,94 @@ def moving_in(client: Client, options: dict[str, Any], command: str, *, asks: bo
     if options["pull"] == "always":
         raise UsageError("--move-in keeps the images that run: use --pull always afterwards")
     project = checked_project(options)
-    found = survey(client, project)
-    if isinstance(found, Move):
-        _finish(client, project, found)
-        yield selection_of(with_moved_data(project, replace(found, is_finished=True).moved_in), options)
-        return
-    project, translation, choices = selection_of(with_moved_data(project, found.move.moved_in), options)
-    plan = plan_move(client, found, project, translation)
-    mover = _Mover(client, plan)
-    choices = choices._replace(
-        takeover=mover.takeover, resolve_image="never" if options["pull"] == "never" else None
-    )
-    if not found.is_resumed:
-        # So that a refusal comes before the question.
-        Planner(client, plan.project, plan.translation, choices).plan()
-    warn(None, list(silent_hosts(found.hosts, project.name)))
-    emit_lines((*plan_lines(plan), *mover.bridges.plan_lines()))
-    if asks and not is_confirmed(client):
-        raise CliError("nothing was changed")
-    again = f"'{command} --move-in' continues it"
+    earlier = load_move(client, project.name)
+    mover = _Mover(client, project.name, has_begun=earlier is not None and not earlier.is_finished)
     try:
-        try:
-            prepare(client, plan)
-            yield Selection(plan.project, plan.translation, choices)
-        except CliError as exc:
-            if isinstance(exc, NoDaemon) or not mover.has_begun:
-                raise
-            mover.go_back(exc, again)
-        mover.bridges.attach_standalone()
-        back_up(client, project.name)
-        _finish(client, project, found.move)
-    except (NoDaemon, Detached, KeyboardInterrupt):
-        if mover.has_begun:
-            note(f"The move is not finished, and {project.name} may be down: {again}")
+        with mover.moving(project, options, asks=asks) as selection:
+            yield selection
+    except (CliError, Detached, KeyboardInterrupt, Abort):
+        if mover.is_unfinished:
+            note(unfinished_move(project.name, command))
         raise
 
 
 class _Mover:
-    """Stops the old project, and brings it back."""
+    """Stops the old project, and brings it back. While ``is_unfinished``, the record says so too."""
 
-    def __init__(self, client: Client, plan: MovePlan) -> None:
-        self._client, self._survey, self._name = client, plan.survey, plan.project.name
-        self._old = OldProject(client, plan.project, plan.survey.move)
-        self.has_begun = plan.survey.is_resumed
-        self.bridges = SharedBridges(client, plan.project, plan.survey.move, plan.survey.hosts)
-        names = frozenset(bridge["Name"] for bridge in plan.survey.move.bridges)
-        self.takeover = Takeover(self._vacate, plan.ports, names, self.bridges.external)
+    def __init__(self, client: Client, name: str, *, has_begun: bool) -> None:
+        self._client, self._name = client, name
+        self.is_unfinished = has_begun
 
-    def _vacate(self) -> None:
-        save_move(self._client, self._name, self._survey.move)
-        self.has_begun = True
-        self._old.stop()
-        remove_bridges(self._client, left_bridges([self._survey.host], self._name))
-        self.bridges.convert()
+    @contextmanager
+    def moving(self, project: Project, options: dict[str, Any], *, asks: bool) -> Iterator[Selection]:
+        """As ``moving_in``."""
+        client = self._client
+        found = survey(client, project)
+        if isinstance(found, Move):
+            self._finish(project, found)
+            yield selection_of(with_moved_data(project, replace(found, is_finished=True).moved_in), options)
+            return
+        project, translation, choices = selection_of(with_moved_data(project, found.move.moved_in), options)
+        plan = plan_move(client, found, project, translation)
+        bridges = SharedBridges(client, plan.project, found.move, found.hosts)
+        names = frozenset(bridge["Name"] for bridge in found.move.bridges)
+        choices = choices._replace(
+            takeover=Takeover(partial(self._vacate, plan, bridges), plan.ports, names, bridges.external),
+            resolve_image="never" if options["pull"] == "never" else None,
+        )
+        if not found.is_resumed:
+            # So that a refusal comes before the question.
+            Planner(client, plan.project, plan.translation, choices).plan()
+        warn(None, list(silent_hosts(found.hosts, project.name)))
+        emit_lines((*plan_lines(plan), *bridges.plan_lines()))
+        if asks and not is_confirmed(client):
+            raise CliError("nothing was changed")
+        try:
+            prepare(client, plan)
+            yield Selection(plan.project, plan.translation, choices)
+        except CliError as exc:
+            if isinstance(exc, NoDaemon) or not self.is_unfinished:
+                raise
+            self._go_back(plan, exc)
+        bridges.attach_standalone()
+        back_up(client, project.name)
+        self._finish(project, found.move)
+        emit(escaped(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data."))
 
-    def go_back(self, failure: CliError, again: str) -> None:
-        """Raises CliError in any case."""
-        hostname = self._survey.host.hostname
+    def _vacate(self, plan: MovePlan, bridges: SharedBridges) -> None:
+        host = plan.survey.host
+        save_move(self._client, self._name, plan.survey.move)
+        self.is_unfinished = True
+        OldProject(self._client, plan.project, plan.survey.move).stop()
+        require_vacated(self._client, host, query_of(plan.translation))
+        # Also those on which others have stopped containers: the overlay networks may need their subnets.
+        own = (each for each in host.networks if each.labels.get(COMPOSE_PROJECT_LABEL) == self._name)
+        remove_bridges(self._client, [LeftBridge(host, network) for network in own])
+        bridges.convert()
+
+    def _go_back(self, plan: MovePlan, failure: CliError) -> NoReturn:
+        client, found = self._client, plan.survey
         if not isinstance(failure, ReportedError):
             note(f"{failure.prefix}{failure}")
-        emit(escaped(f"Going back to Docker Compose on {hostname}"))
+        # A client that has slept has lost the lock, and the old containers may be gone.
+        if (record := repeated(lambda: load_move(client, self._name))) is not None and record.is_finished:
+            self.is_unfinished = False
+            raise CliError(f"another command has finished the move of {self._name} meanwhile")
         try:
-            if any(
-                listed(self._client, kind, self._name) for kind in ("services", "networks", "secrets", "configs")
-            ):
-                remove_project(self._client, self._name)
-            self._require_exited()
-            self.bridges.revert()
-            self._old.restore()
-            self.bridges.reconnect_others()
+            emit(escaped(f"Going back to Docker Compose on {found.host.hostname}"))
+            if any(listed(client, kind, self._name) for kind in ("services", "networks", "secrets", "configs")):
+                remove_project(client, self._name)
+            outcome = go_back(client, plan.project, found.move, found.hosts)
         except CliError as exc:
-            why = f" ({exc})" if str(exc) else ""
-            raise CliError(
-                f"the move has failed, and so has the way back{why}: {again}, and tries both again"
-            ) from exc
-        forget_move(self._client, self._name)
-        if not any(container.was_running for container in self._survey.move.containers):
-            raise CliError(
-                f"{self._name} has not moved in, and is stopped as before: "
-                f"'docker compose -p {self._name} start' on {hostname} starts it"
-            )
-        raise CliError(f"{self._name} has not moved in, and runs with Docker Compose on {hostname} as before")
+            why = f": {exc}" if str(exc) else ""
+            raise CliError(f"the move has failed, and so has the way back{why}") from exc
+        self.is_unfinished = False
+        raise CliError(outcome)
 
-    def _require_exited(self) -> None:
-        """A task on a host that is down may still write to a network file system."""
-        hostnames = {host.id: host.hostname for host in self._survey.hosts}
-        for task in listed(self._client, "tasks", self._name):
-            node_id = task.get("NodeID", "")
-            may_write = node_id == self._survey.host.id or task["Spec"]["ContainerSpec"].get("Mounts")
-            if node_id and may_write and not has_ended(task):
-                raise CliError(f"a task may still run on {hostnames.get(node_id, node_id)}")
-        for container in NodeEngine(self._client, self._survey.host.id).get("/containers/json"):
-            if (container["Labels"] or {}).get(STACK_LABEL) == self._name:
-                raise CliError(f"the container {container['Id'][:12]} still runs on {self._survey.host.hostname}")
-
-
-def _finish(client: Client, project: Project, move: Move) -> None:
-    """The record comes first: without some of the old containers, there is no way back."""
-    save_move(client, project.name, replace(move, is_finished=True))
-    if any(node["ID"] == move.node_id and node["Status"]["State"] == "ready" for node in client.listed("nodes")):
-        OldProject(client, project, move).remove()
+    def _finish(self, project: Project, move: Move) -> None:
+        """The record comes first: without some of the old containers, there is no way back."""
+        save_move(self._client, self._name, replace(move, is_finished=True))
+        self.is_unfinished = False
+        ready = (node["ID"] for node in self._client.listed("nodes") if node["Status"]["State"] == "ready")
+        if move.node_id in ready:
+            OldProject(self._client, project, move).remove()

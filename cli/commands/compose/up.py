@@ -86,7 +86,9 @@ def up(
         project, translation, choices = selection
         recorder = Recorder(client, lock)
         answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
-        choices = choices._replace(data=answer, backs_up=not (no_backup or move_in), command=bare_command)
+        # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
+        backs_up = not no_backup and choices.takeover is None
+        choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command)
         plan = deploy_project(
             client,
             project,

@@ -1,20 +1,32 @@
 """Keeps ``up`` from starting a project beside containers of Docker Compose, or other writers of its data."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+import posixpath
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from http import HTTPStatus
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.databases import database_at
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, ForeignHost, ForeignNetwork, ForeignQuery
+from pyswarm.common.docker.foreign import (
+    COMPOSE_PROJECT_LABEL,
+    ForeignContainer,
+    ForeignHost,
+    ForeignNetwork,
+    ForeignQuery,
+    foreign_container,
+)
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.text import abridged, escaped
 
@@ -33,7 +45,7 @@ class LeftBridge(NamedTuple):
 
 
 def require_no_other(
-    client: Client, project: Project, translation: Translation, command: str, deployed: Iterable["Service"]
+    client: Client, project: Project, translation: Translation, command: str, deployed: Collection["Service"]
 ) -> Takeover:
     """Raises CliError if a service would start beside another container. ``command`` is the typed ``up``. Returns
     the takeover of the bridges that the project has left, which only admins get to see."""
@@ -48,31 +60,52 @@ def require_no_other(
     if not (is_new or is_interrupted or any(_sources(spec) - in_use for spec in specs)):
         return _NOTHING
     query = query_of(translation, in_use)
-    try:
-        hosts = foreign_hosts(client, query)
-    except DaemonError as exc:
-        if exc.status != HTTPStatus.NOT_FOUND:
-            raise
-        return _NOTHING  # a manager of release 0.4
-    for host in hosts:
-        if own := sorted(each.name for each in host.containers if each.project == project.name):
-            found = (
-                f"Docker Compose has containers of {project.name} on {host.hostname} ({abridged(own, MAX_NAMED)})"
-            )
-            if is_interrupted:
-                raise CliError(f"{found}, as its move was interrupted: finish it with '{command} --move-in'")
-            if deployed:
-                raise CliError(
-                    f"{found}, and the swarm has the project too: remove them there with 'docker rm -f'"
-                )
-            raise CliError(f"{found}: to take it over with its data, have an admin run '{command} --move-in'")
-    require_no_writers(hosts, query)
+    hosts = _ask(client, query)
+    if is_interrupted:
+        remedy = f"its move was interrupted, and '{command} --move-in' continues it"
+    elif deployed:
+        remedy = "the swarm has the project too, so remove them there with 'docker rm -f'"
+    else:
+        remedy = f"to take it over with its data, have an admin run '{command} --move-in'"
+    _require_no_containers(hosts, project.name, remedy)
+    require_no_writers(hosts, query, project.model["services"])
     if query.volumes or query.paths:
         warn(None, list(silent_hosts(hosts, project.name)))
     bridges = left_bridges(hosts, project.name)
     return Takeover(
         partial(remove_bridges, client, bridges), networks=frozenset(each.network.name for each in bridges)
     )
+
+
+def require_no_compose(client: Client, project: str, remedy: str) -> None:
+    """Raises CliError if Docker Compose has containers of the project."""
+    _require_no_containers(_ask(client, ForeignQuery(project)), project, remedy)
+
+
+def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> None:
+    """Raises CliError for a container that has started since the host was asked, as cron or Watchtower do that."""
+    running = tuple(filter(None, map(foreign_container, NodeEngine(client, host.id).get("/containers/json"))))
+    now = [replace(host, containers=running)]
+    _require_no_containers(now, query.project, "they have started during the move")
+    require_no_writers(now, query)
+
+
+def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
+    try:
+        return foreign_hosts(client, query)
+    except DaemonError as exc:
+        if exc.status != HTTPStatus.NOT_FOUND:
+            raise
+        return []  # a manager of release 0.4
+
+
+def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) -> None:
+    for host in hosts:
+        if own := sorted(each.name for each in host.containers if each.project == project):
+            raise CliError(
+                f"Docker Compose has containers of {project} on {host.hostname} ({abridged(own, MAX_NAMED)}): "
+                f"{remedy}"
+            )
 
 
 def _sources(spec: Mapping[str, Any]) -> set[str]:
@@ -89,17 +122,37 @@ def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQ
     return ForeignQuery(translation.stack.name, volumes, paths)
 
 
-def require_no_writers(hosts: list[ForeignHost], query: ForeignQuery) -> None:
+def require_no_writers(
+    hosts: list[ForeignHost], query: ForeignQuery, services: Mapping[str, Config] = MappingProxyType({})
+) -> None:
     """Raises CliError if a running container of anybody else writes to one of the volumes, or keeps a database at
-    one of the paths. Projects share other paths on purpose, such as a media library."""
+    one of the paths. Projects share other paths on purpose, such as a media library. ``services`` are those of the
+    files."""
     for host in hosts:
         for container in (each for each in host.containers if each.is_running and each.project != query.project):
+            if query.shared_by(container) and _is_same(container, services.get(container.service, {})):
+                raise CliError(
+                    f"Docker Compose runs {container.service} with the same paths on {host.hostname}, in the "
+                    f"project {container.project}: move that in with -p {container.project} and --move-in, or "
+                    f"run 'docker stop {container.name}' there first"
+                )
             for mount in query.shared_by(container):
                 if mount.type == "volume" or database_at(mount.target):
                     raise CliError(
                         f"the container {container.name} on {host.hostname} writes to {mount.source}, which "
                         f"{query.project} needs: run 'docker stop {container.name}' there first"
                     )
+
+
+def _is_same(container: ForeignContainer, service: Config) -> bool:
+    """Whether it has all that the service writes to. Projects are named after their directories, and a copy often
+    has another name."""
+    written = {
+        (posixpath.normpath(each.get("source", "")), posixpath.normpath(each["target"]))
+        for each in service.get("volumes", ())
+        if each["type"] == "bind" and not each.get("read_only")
+    }
+    return bool(written) and written <= {(each.source, each.target) for each in container.mounts}
 
 
 def silent_hosts(hosts: list[ForeignHost], project: str) -> Iterator[str]:

@@ -112,10 +112,10 @@ class OldProject:
             self._engine.post(f"{path}/start")
 
     def remove(self) -> None:
-        """Removes the containers, and none of their volumes."""
+        """Removes the containers, and none of their volumes. A cron job may have started one again."""
         for container in self._move.containers:
             with _unless_gone():
-                self._engine.delete(f"/containers/{container.id}", v="0")
+                self._engine.delete(f"/containers/{container.id}", v="0", force="1")
                 _progress([container], "Removed")
 
 

@@ -1,7 +1,7 @@
 """What a move does with a project's images, data and ports, and the part of that which needs no downtime."""
 
-from collections.abc import Iterator
-from typing import NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
@@ -51,7 +51,7 @@ class MovePlan(NamedTuple):
 
 def plan_move(client: Client, survey: Survey, project: Project, translation: Translation) -> MovePlan:
     """``project`` has its data where the survey has found it. Changes nothing, and raises CliError."""
-    require_no_writers(survey.hosts, query_of(translation))
+    require_no_writers(survey.hosts, query_of(translation), project.model["services"])
     require_replaceable(survey.host, project.name, survey.move.bridges)
     images, registries = client.get("/pyswarm/images")["Images"], ImageResolver(client)
     # Of a service's containers, one that runs counts.
@@ -145,6 +145,8 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
     yield f"The project {plan.project.name} {begins} in from Docker Compose on {hostname}."
     yield "These containers are stopped, and removed once the project is healthy:"
     yield f"  {', '.join(each.name for each in survey.move.containers)}"
+    if sick := [old.container.name for old in survey.olds if _is_failing(old.inspected["State"])]:
+        yield f"These are not healthy now, and the move is undone unless they become so: {', '.join(sick)}"
     data = [
         *(f"{on_host(hostname, source)}, as {portable}" for portable, source in sorted(survey.move.paths.items())),
         *(on_host(hostname, path) for path in _absolute_paths(plan)),
@@ -160,6 +162,12 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
     ]:
         yield f"These ports open on every host ({abridged([host.hostname for host in survey.hosts], MAX_NAMED)}):"
         yield f"  {', '.join(ports)}"
+
+
+def _is_failing(state: Mapping[str, Any]) -> bool:
+    """A stopped container counts as unhealthy too."""
+    is_unhealthy = (state.get("Health") or {}).get("Status") == "unhealthy"
+    return bool(state.get("Restarting") or (state["Running"] and is_unhealthy))
 
 
 def _absolute_paths(plan: MovePlan) -> list[str]:

@@ -54,6 +54,14 @@ def moved_project(client: Client, project: Project) -> Project:
     return project if move is None else with_moved_data(project, move.moved_in)
 
 
+def unfinished_move(project: str, command: str) -> str:
+    """Names the two ways out of a move that has begun. ``command`` is ``up`` as it was typed."""
+    return (
+        f"The move is not finished, and {project} may be down: '{command} --move-in' continues it, and "
+        f"'{command.removesuffix(' up')} down' returns to Docker Compose"
+    )
+
+
 def load_move(client: Client, project: str) -> Move | None:
     """The project's record, if it has one. Raises CliError."""
     if (config := _config(client, project)) is None:

@@ -75,7 +75,7 @@ def survey(client: Client, project: Project) -> Survey | Move:
     engine, containers = NodeEngine(client, host.id), sorted(found[host.id], key=lambda each: each.name)
     inspected = {each.id: engine.get(f"/containers/{each.id}/json") for each in containers}
     olds = [_old(engine, project, each, inspected[each.id]) for each in _of_services(project, host, containers)]
-    _require_same(client, project, host, olds)
+    _require_same(client, project, host, olds, is_resumed=earlier is not None)
     known = {each.id: each for each in earlier.containers} if earlier else {}
     present = (each for each in host.networks if each.labels.get(COMPOSE_PROJECT_LABEL) == project.name)
     bridges = [
@@ -146,7 +146,9 @@ def _old(engine: NodeEngine, project: Project, container: ForeignContainer, insp
     return Old(container, inspected, image, match_mounts(project, container, declared))
 
 
-def _require_same(client: Client, project: Project, host: ForeignHost, olds: Sequence[Old]) -> None:
+def _require_same(
+    client: Client, project: Project, host: ForeignHost, olds: Sequence[Old], *, is_resumed: bool
+) -> None:
     """Names what differs, and never its values."""
     found: dict[str, str] = {}
     for old in olds:
@@ -162,10 +164,11 @@ def _require_same(client: Client, project: Project, host: ForeignHost, olds: Seq
             found[key] = f"{key} has {' and '.join(parts)}"
     if found:
         directory = olds[0].container.labels.get(COMPOSE_DIRECTORY_LABEL)
+        # Once the move has begun, that would start the old containers beside the tasks.
+        apply = "" if is_resumed else ", or apply changes there with 'docker compose up -d' first"
         raise CliError(
             f"these files differ from what runs on {host.hostname}: {'; '.join(found.values())}: copy .env and "
-            f"the other files from {directory or 'the project'} there, or apply changes there with "
-            "'docker compose up -d' first"
+            f"the other files from {directory or 'the project'} there{apply}"
         )
 
 

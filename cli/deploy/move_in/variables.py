@@ -10,6 +10,8 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.value import Value
 from pyswarm.common.docker.image import with_tag
 
+_ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - nothing is bound
+
 
 def differing(project: Project, key: str, container: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator[str]:
     """The names of the variables that differ, and the service's keys that differ and have variables in them.
@@ -27,8 +29,7 @@ def differing(project: Project, key: str, container: Mapping[str, Any], image: M
         "entrypoint": (service.get("entrypoint") or []) == (config.get("Entrypoint") or []),
         "user": service.get("user", "") == config.get("User", ""),
         "labels": all(labels.get(name) == value for name, value in service.get("labels", {}).items()),
-        "ports": {str(port["published"]) for port in service.get("ports", ()) if port.get("published")}
-        <= {text for _, text in published_ports(container)},
+        "ports": _bindings(service.get("ports", ())) == _bindings_of(container),
     }
     for field in is_same:
         written = project.source.get("services", key, field)
@@ -40,6 +41,15 @@ def published_ports(container: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """The protocol and the host's port, or range of ports, of each binding that names one."""
     for port, bindings in (container["HostConfig"].get("PortBindings") or {}).items():
         yield from ((port.partition("/")[2], each["HostPort"]) for each in bindings or () if each.get("HostPort"))
+
+
+def _bindings(ports: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
+    return {(port.get("host_ip") or _ANY_ADDRESS, str(port.get("published") or 0)) for port in ports}
+
+
+def _bindings_of(container: Mapping[str, Any]) -> set[tuple[str, str]]:
+    bound = (each for ones in (container["HostConfig"].get("PortBindings") or {}).values() for each in ones or ())
+    return _bindings({"host_ip": each.get("HostIp"), "published": each.get("HostPort")} for each in bound)
 
 
 def _pairs(env: Iterable[str] | None) -> dict[str, str]:

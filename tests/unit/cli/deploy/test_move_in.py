@@ -1,9 +1,11 @@
 """How the files of a project are compared with its containers of Docker Compose, and pointed at their data."""
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 from support.project_files import in_shop, loaded, web  # noqa: F401 - a fixture
 
 from pyswarm.cli.composefile.cluster.translate import translate
@@ -11,8 +13,10 @@ from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
 from pyswarm.cli.deploy.move_in.variables import differing
+from pyswarm.cli.deploy.move_in.way_back import has_left
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
+    COMPOSE_PROJECT_LABEL,
     COMPOSE_SERVICE_LABEL,
     ForeignContainer,
     ForeignHost,
@@ -87,6 +91,9 @@ def test_every_copy_mounts_the_servers_data(shop: Path, is_on_server: bool) -> N
         ("labels: ['rule=Host(${A:-})']", {"Labels": {"rule": "Host(shop)"}}, ["those in its labels"]),
         ("ports: ['${A:-80}:80']", {}, ["those in its ports"]),
         ("ports: ['${A:-8080}:80']", {}, []),
+        ("ports: ['${A:-}:80']", {}, ["those in its ports"]),
+        ("ports: ['${A:-127.0.0.1}:8080:80']", {}, ["those in its ports"]),
+        ("ports: ['${A:-0.0.0.0}:8080:80']", {}, []),
     ],
 )
 def test_what_variables_change_is_named(setting: str, config: dict[str, Any], names: list[str]) -> None:
@@ -113,3 +120,28 @@ def test_another_writer_of_a_volume_or_a_database_is_refused(mount: ForeignMount
         return
     with pytest.raises(CliError, match=r"old on h2 writes to .* run 'docker stop old' there first"):
         require_no_writers(hosts, query)
+
+
+def test_the_same_service_under_another_projects_name_is_refused(shop: Path) -> None:
+    old = container(ForeignMount("bind", "/srv/config", "/config"), ForeignMount("bind", "/srv/media", "/media"))
+    hosts = [
+        ForeignHost("id", "h2", containers=(replace(old, labels={**old.labels, COMPOSE_PROJECT_LABEL: "a"}),))
+    ]
+    query = ForeignQuery("shop", (), ("/srv/media",))
+    second = with_volumes(shop, "/srv/config2:/config", "/srv/media:/media")
+    require_no_writers(hosts, query, second.model["services"])
+    same = with_volumes(shop, "/srv/config/:/config", "/srv/media:/media")
+    with pytest.raises(CliError, match="move that in with -p a and --move-in"):
+        require_no_writers(hosts, query, same.model["services"])
+
+
+@pytest.mark.parametrize(
+    ("name", "node_id", "expected"),
+    [("shop_data", "h3", True), ("/srv/shop", "h3", True), ("shop_data", "h2", False), ("shop_new", "h3", False)],
+)
+def test_there_is_no_way_back_to_data_that_has_failed_over(name: str, node_id: str, expected: bool) -> None:
+    old = container(ForeignMount("volume", "shop_data", "/a"), ForeignMount("bind", "/srv/shop/db", "/b"))
+    home = ForeignHost("h2", "h2", containers=(replace(old, labels={COMPOSE_PROJECT_LABEL: "shop"}),))
+    volume = {"Name": name, "Pyswarm": {"NodeID": node_id, "Claims": [{"ServiceName": "shop_web"}]}}
+    client: Any = SimpleNamespace(get=lambda _path: {"Volumes": [volume]})
+    assert has_left(client, "shop", home) is expected
