@@ -1,4 +1,4 @@
-"""Shows the main job on four real hosts: each command and its output, as they happen.
+"""Tells the story of a cluster on four real hosts: a heading, the commands and their results for each step.
 
 It can be run again and interrupted at any time. Each run begins by removing the demo's own lab, and touches
 nothing else.
@@ -7,312 +7,363 @@ nothing else.
 import http.client
 import json
 import os
-import shlex
-import signal
+import re
+import shutil
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.parse
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TextIO
 
 from lab import api
+from lab.names import REPOSITORY, lab_of
+from lab.processes import clean_environment, enter
 
-ROOT = Path(__file__).resolve().parent.parent
-LAB = [str(ROOT / "deploy" / "lab" / "lab"), "--name", "demo"]
-ANSWER_LIMIT_S = 30.0
-HOSTS = ("h1", "h2", "h3", "h4")
+LAB = lab_of("demo")
+LAB_TOOL = f"deploy/lab/lab --name {LAB.prefix}"
+HOSTS = {host.name: host for host in LAB.hosts(4)}
+#: Where commands run that are on no host: the machine itself, and a client on the lab's switch.
+HERE, OUTSIDE = "", "outside"
 DOMAIN = "web.test"
-STACK = Path("deploy/hits/docker-stack.yml")
-#: Enough for the lines of new tasks to be among those shown.
-LOGS_SHOWN = 20
+REPLICAS = 8
+#: Only ends what hangs, so it is long enough for a busy machine.
+WAIT_LIMIT_S = 120.0
+_POLL_S = 0.2
+_ERASE_LINE = "\r\033[K"
 
 
 class DemoFailure(Exception):
     """A step did not do what it should. The message says which."""
 
 
-def lab(*argv: str, check: bool = True, quiet: bool = False) -> subprocess.CompletedProcess[str]:
-    """Runs a verb of the lab tool."""
-    done = subprocess.run([*LAB, *argv], text=True, capture_output=quiet, check=False)
-    if check and done.returncode:
-        raise DemoFailure(f"lab {' '.join(argv)}: exit code {done.returncode}\n{(done.stderr or '').strip()}")
-    return done
+@dataclass(frozen=True)
+class Task:
+    """A running task of the service ``web``."""
+
+    id: str
+    name: str
+    host: str
+    node_id: str
+    network_id: str
+    addr: str
+    container: str
 
 
-def value(*argv: str) -> str:
-    """Returns the one line that a verb of the lab tool prints."""
-    return lab(*argv, quiet=True).stdout.strip()
-
-
-def ask(host: str, *argv: str) -> str:
-    """Runs a command on a host without showing it, for what the demo itself needs to know."""
-    return lab("exec", host, "--", *argv, quiet=True).stdout
-
-
-def say(text: str) -> None:
-    """Prints a line about what comes next."""
-    print(f"\n\033[1m# {text}\033[0m" if sys.stdout.isatty() else f"\n# {text}", flush=True)
-
-
-def run(host: str, command: str, *, check: bool = True) -> str:
-    """Shows and runs one command on one host. Its output appears as it comes, and is returned."""
-    print(f"{host}$ {command}", flush=True)
-    lines = []
-    with subprocess.Popen(
-        [*LAB, "exec", host, "--", *shlex.split(command)],
+def start(place: str, command: str, directory: Path = REPOSITORY) -> subprocess.Popen[str]:
+    """Starts a shell's command line on a host, ``HERE`` or ``OUTSIDE``."""
+    # The lab has no route to a proxy that the user's environment names.
+    env = {key: value for key, value in clean_environment().items() if not key.lower().endswith("_proxy")}
+    env["PYSWARM_LAB_DAEMON"] = f"pyswarmd --config {os.devnull} --service-metrics on"
+    entry = ["nsenter", f"--net={LAB.switch_netns}"] if place == OUTSIDE else []
+    if host := HOSTS.get(place):
+        entry = enter(host, str(directory))
+        env["DOCKER_HOST"] = env["PYSWARM_HOST"] = f"unix://{host.api_socket}"
+        env["ETCDCTL_ENDPOINTS"] = f"https://{host.address}:2379"
+        for variable, name in (("CACERT", "ca.crt"), ("CERT", "node.crt"), ("KEY", "node.key")):
+            env[f"ETCDCTL_{variable}"] = str(host.data_dir / "certs" / name)
+    return subprocess.Popen(
+        [*entry, "bash", "-o", "pipefail", "-c", command],
         text=True,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-    ) as process:
+        cwd=directory,
+        env=env,
+    )
+
+
+def heading(text: str) -> None:
+    """Begins a step."""
+    print(f"\n\033[1m# {text}\033[0m" if sys.stdout.isatty() else f"\n# {text}", flush=True)
+
+
+def prompt(place: str, command: str) -> None:
+    """Shows a command as if it had been typed."""
+    print(f"{place}$ {command}", flush=True)
+
+
+def show_progress(lines: Iterable[str], out: TextIO) -> list[str]:
+    """Shows the last of ``lines``, and returns all. On a terminal, each replaces the one before as it comes."""
+    seen = []
+    for line in filter(str.strip, lines):
+        seen.append(line)
+        if out.isatty():
+            # A line that wraps could not be erased.
+            out.write(_ERASE_LINE + line.strip()[: shutil.get_terminal_size().columns - 1])
+            out.flush()
+    out.write((_ERASE_LINE if out.isatty() else "") + "".join(seen[-1:]))
+    out.flush()
+    return seen
+
+
+def run(place: str, command: str, *, is_progress: bool = False, directory: Path = REPOSITORY) -> str:
+    """Shows and runs a command, and returns its output, which it shows without empty lines."""
+    prompt(place, command)
+    with start(place, command, directory) as process:
         assert process.stdout is not None  # noqa: S101 - for the type checker
-        for line in process.stdout:
-            print(line, end="", flush=True)
-            lines.append(line)
-    if check and process.returncode:
-        raise DemoFailure(f"{host}$ {command}: exit code {process.returncode}")
+        if is_progress:
+            lines = show_progress(process.stdout, sys.stdout)
+        else:
+            lines = list(filter(str.strip, process.stdout))
+            print("".join(lines), end="", flush=True)
+    if process.returncode:
+        hidden = "".join(lines) if is_progress else ""
+        raise DemoFailure(f"{place}$ {command}: exit code {process.returncode}\n{hidden}".rstrip())
     return "".join(lines)
 
 
-def until(probe: Callable[[], bool], timeout_s: float, what: str) -> float:
-    """Returns the seconds until ``probe`` returned True. Raises DemoFailure after ``timeout_s``."""
-    started = time.monotonic()
+def attempt(place: str, command: str, directory: Path = REPOSITORY) -> tuple[int, str]:
+    """Runs a command without showing it. Returns its exit code and output."""
+    with start(place, command, directory) as process:
+        output, _ = process.communicate()
+    return process.returncode, output
+
+
+def wait_until(probe: Callable[[], bool], what: str) -> None:
+    """Raises DemoFailure unless ``probe`` returns True in time."""
+    deadline = time.monotonic() + WAIT_LIMIT_S
     while not probe():
-        if time.monotonic() - started > timeout_s:
-            raise DemoFailure(f"not within {timeout_s:g} s: {what}")
-        time.sleep(0.2)
-    return time.monotonic() - started
+        if time.monotonic() > deadline:
+            raise DemoFailure(f"not within {WAIT_LIMIT_S:g} s: {what}")
+        time.sleep(_POLL_S)
 
 
-def tasks_of(service: str, host: str = "h1") -> list[dict[str, str]]:
-    """Returns the tasks of a service that should run, from Docker's API, with node name, state and address."""
-    wanted = urllib.parse.quote(json.dumps({"service": [service], "desired-state": ["running"]}))
-    nodes = {n["ID"]: n["Description"]["Hostname"] for n in get(host, "/nodes")}
-    return [
-        {
-            "name": f"{service}.{task['Slot']}",
-            "node": nodes.get(task.get("NodeID", ""), ""),
-            "state": task["Status"]["State"],
-            "addr": task["NetworksAttachments"][0]["Addresses"][0].partition("/")[0],
-            "container": task["Status"].get("ContainerStatus", {}).get("ContainerID", "")[:12],
-        }
-        for task in get(host, f"/tasks?filters={wanted}")
-        if task.get("NetworksAttachments")
-    ]
+def request(command: str, directory: Path = REPOSITORY) -> None:
+    """Shows a client's command and its first answer. Hosts learn of a task or a domain a moment late."""
+    prompt(OUTSIDE, command)
+    deadline = time.monotonic() + WAIT_LIMIT_S
+    while True:
+        code, output = attempt(OUTSIDE, f"timeout 5 {command}", directory)
+        if not code:
+            print(output, end="", flush=True)
+            return
+        if time.monotonic() > deadline:
+            raise DemoFailure(f"{OUTSIDE}$ {command}: exit code {code}: {output.strip()}")
+        time.sleep(_POLL_S)
 
 
-def get(host: str, path: str) -> Any:
-    """Returns the answer of Docker's API on a host. Raises DemoFailure when it is an error."""
-    status, answer = api.request(value("socket", host), "GET", path)
+def get(path: str) -> Any:
+    """Returns the answer of Docker's API on h1. Raises DemoFailure when it is an error."""
+    status, answer = api.request(str(HOSTS["h1"].api_socket), "GET", path)
     if status != http.client.OK:
-        raise DemoFailure(f"{host}: GET {path}: {status} {answer}")
+        raise DemoFailure(f"h1: GET {path}: {status} {answer}")
     return answer
 
 
-def make_cluster() -> None:
+def web_tasks() -> list[Task]:
+    """Returns the tasks of ``web`` that run, and are meant to."""
+    wanted = urllib.parse.quote(json.dumps({"service": ["web"], "desired-state": ["running"]}))
+    hostnames = {node["ID"]: node["Description"]["Hostname"] for node in get("/nodes")}
+    return [
+        Task(
+            id=task["ID"],
+            name=f"web.{task['Slot']}",
+            host=hostnames[task["NodeID"]],
+            node_id=task["NodeID"],
+            network_id=attachment["Network"]["ID"],
+            addr=attachment["Addresses"][0].partition("/")[0],
+            container=task["Status"]["ContainerStatus"]["ContainerID"][:12],
+        )
+        for task in get(f"/tasks?filters={wanted}")
+        if task["Status"]["State"] == "running"
+        for attachment in task["NetworksAttachments"]
+        if attachment["Network"]["Spec"]["Name"] == "app"
+    ]
+
+
+def leader() -> str:
+    """Returns the host of the managers' leader."""
+    (node,) = (node for node in get("/nodes") if node.get("ManagerStatus", {}).get("Leader"))
+    return str(node["Description"]["Hostname"])
+
+
+def wait_for_nodes() -> None:
+    """Waits until every host is a node, and ready."""
+    ready = ["ready"] * len(HOSTS)
+    wait_until(lambda: [node["Status"]["State"] for node in get("/nodes")] == ready, "all nodes are ready")
+
+
+def make_hosts() -> None:
+    """Starts over with a new lab."""
+    heading("Four hosts on this machine: network namespaces, each with its own Docker Engine and pyswarmd")
+    code, output = attempt(HERE, f"{LAB_TOOL} down")
+    if code:
+        raise DemoFailure(output.strip())
+    run(HERE, f"{LAB_TOOL} up {len(HOSTS)}", is_progress=True)
+
+
+def form_cluster() -> None:
     """Starts the cluster on h1. h2 and h3 join as managers, h4 as a worker."""
-    say("One command makes a cluster of one; it prints how others join")
-    run("h1", f"pyswarm swarm init --advertise-addr {value('ip', 'h1')}")
-    manager = ask("h1", "pyswarm", "swarm", "join-token", "-q", "manager").strip()
-    worker = ask("h1", "pyswarm", "swarm", "join-token", "-q", "worker").strip()
-    say("Two more managers, and a worker")
-    for host, token in (("h2", manager), ("h3", manager), ("h4", worker)):
-        run(host, f"pyswarm swarm join --token {token} {value('ip', 'h1')}:2377")
-    until(lambda: len(get("h1", "/nodes")) == 4, 20, "four nodes")
+    heading("h1 starts a cluster")
+    run("h1", "pyswarm swarm init | sed -n 1p")
+    heading("The others join with a token: h2 and h3 as managers, which share the state by Raft, h4 as a worker")
+    for role, hosts in (("manager", ("h2", "h3")), ("worker", ("h4",))):
+        token = run("h1", f"pyswarm swarm join-token -q {role}").strip()
+        for host in hosts:
+            run(host, f"pyswarm swarm join \\\n    --token {token} {HOSTS['h1'].address}:2377")
+    wait_for_nodes()
     run("h1", "pyswarm node ls")
 
 
-def outside(command: str, cwd: str | None = None) -> None:
-    """Shows and runs a client's command from outside the cluster.
-
-    It waits for the first answer, because hosts learn of a task or a domain a moment after it is there.
-    """
-    print(f"outside$ {command}", flush=True)
-    argv = ["nsenter", f"--net=/run/netns/{value('netns', 'sw')}", "timeout", "5", *shlex.split(command)]
-    # The lab has no route to a proxy that the user's environment names.
-    env = {"PATH": os.environ["PATH"]}
-    until_s = time.monotonic() + ANSWER_LIMIT_S
-    while True:
-        done = subprocess.run(argv, text=True, capture_output=True, check=False, cwd=cwd, env=env)
-        if not done.returncode or time.monotonic() > until_s:
-            break
-        time.sleep(0.2)
-    print(done.stdout, end="", flush=True)
-    if done.returncode:
-        raise DemoFailure(f"outside$ {command}: exit code {done.returncode}: {done.stderr.strip()}")
-
-
-def run_service() -> None:
+def create_service() -> None:
     """Creates a network across the hosts, and a published service on it."""
-    say("An overlay network, and a service on it that publishes port 8080")
-    run("h1", "pyswarm network create -d overlay --attachable app")
+    heading(f"A service of {REPLICAS} web servers on an overlay network. Each answers with its version and host")
+    run("h1", "pyswarm network create -d overlay app")
+    # As a container's first process, httpd ignores SIGTERM: each stop would wait for the grace period of 10 s.
     run(
         "h1",
-        "pyswarm service create --name web --replicas 6 --network app -p 8080:80 --limit-memory 64m "
-        "busybox:latest httpd -f -p 80 -h /www",
+        f"pyswarm service create --name web --replicas {REPLICAS} --network app -p 8080:80 \\\n"
+        "    -e VERSION=1 -e 'HOST={{.Node.Hostname}}' --stop-signal KILL --update-monitor 1s \\\n"
+        "    --no-resolve-image busybox sh -c 'echo version $VERSION on $HOST >index.html; exec httpd -f'",
+        is_progress=True,
     )
-    run("h1", "pyswarm service ls")
-    run("h1", "pyswarm service ps web")
-    say("The stock docker client drives the same cluster")
+    heading("The standard docker client works too")
     run("h1", "docker service ls")
-
-
-def reach_it() -> None:
-    """Uses the published port on every host, and the service's name in a container."""
-    say("Routing mesh: every host serves the published port")
-    for host in HOSTS:
-        outside(f"curl -fsS http://{value('ip', host)}:8080/")
-    run("h1", "curl -fsS http://127.0.0.1:8080/")
-    task = next(t for t in tasks_of("web") if t["node"] == "h1")
-    say("Service discovery: web resolves to a virtual IP, tasks.web to all its tasks")
-    for command in ("nslookup web", "ping -c 1 web", "wget -qO- http://web/", "nslookup tasks.web"):
-        run("h1", f"docker exec {task['container']} {command}")
-
-
-def serve_https() -> None:
-    """Gives the service a domain, and asks every host for it with a client that trusts the swarm's CA."""
-    say("HTTPS: every host serves the domain, with a certificate from the swarm's own CA")
-    run("h1", f"pyswarm service update --detach --domain-add {DOMAIN} web")
-    until(lambda: "ready" in ask("h1", "pyswarm", "domain", "ls").split(), 60, f"{DOMAIN} is ready")
-    run("h1", "pyswarm domain ls")
-    with tempfile.TemporaryDirectory() as directory:
-        print("h1$ pyswarm domain ca > ca.pem", flush=True)
-        Path(directory, "ca.pem").write_text(ask("h1", "pyswarm", "domain", "ca"))
-        for host in HOSTS:
-            resolve = f"--resolve {DOMAIN}:443:{value('ip', host)}"
-            outside(f"curl -fsS --cacert ca.pem {resolve} https://{DOMAIN}/", cwd=directory)
-    say("Plain HTTP is redirected")
-    outside(f"curl -fsSI --resolve {DOMAIN}:80:{value('ip', 'h1')} http://{DOMAIN}/")
+    heading("Every host serves the published port, and spreads the requests over all tasks")
+    for host in ("h1", "h4"):
+        request(f"curl -fsS {HOSTS[host].address}:8080")
 
 
 def cross_hosts() -> None:
-    """Sends a request from a container on h1 to one on h4, and captures it on the wire between them."""
-    tasks = tasks_of("web")
-    here = next(t for t in tasks if t["node"] == "h1")
-    there = next(t for t in tasks if t["node"] == "h4")
-    say(f"From {here['name']} on h1 to {there['name']} on h4, {there['addr']}, with a capture on the switch")
-    capture = subprocess.Popen(
-        [
-            *("nsenter", f"--net=/run/netns/{value('netns', 'sw')}"),
-            *("tcpdump", "-i", "any", "-nn", "-c", "4", "-l", f"udp port 4789 and host {value('ip', 'h4')}"),
-        ],
-        text=True,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-    )
-    try:
-        assert capture.stderr is not None  # noqa: S101 - for the type checker
-        while "listening on" not in capture.stderr.readline():
-            pass
-        engine = value("engine", "h1")
-        run("h1", f"docker -H unix://{engine} exec {here['container']} wget -qO- http://{there['addr']}/")
-        print("switch$ tcpdump -i any -nn udp port 4789", flush=True)
-        output, _ = capture.communicate(timeout=20)
-    finally:
-        if capture.poll() is None:
-            capture.kill()
-            capture.wait()
-    print(output.rstrip(), flush=True)
-    if "VXLAN" not in output:
-        raise DemoFailure("no VXLAN packet was captured between h1 and h4")
+    """Sends a request from a container on h1 to one on h4, and shows how it finds its way."""
+    tasks = {task.host: task for task in web_tasks()}
+    here, there = tasks["h1"], tasks["h4"]
+    heading("Containers find a service by its name")
+    run("h1", f"docker exec {here.container} wget -qO- http://web")
+    heading(f"etcd maps each container's address to its host. This is {there.name}, on h4")
+    for key, fields, expected in (
+        (f"endpoints/{there.network_id}/{there.id}", "3-5", there.node_id),
+        (f"nodes/{there.node_id}", "2-3", HOSTS["h4"].address),
+    ):
+        command = f"etcdctl get /pyswarm/v1/{key} \\\n    --print-value-only | cut -d, -f{fields}"
+        if expected not in run("h1", command):
+            raise DemoFailure(f"etcd's {key} does not have {expected}")
+    heading(f"So a packet from {here.name} on h1 to {there.addr} goes to that host, inside VXLAN")
+    # Byte 39 is the protocol of the inner packet. Hosts also probe each other in the tunnel, but not with TCP.
+    wanted = f"udp port 4789 and src {HOSTS['h1'].address} and udp[39] = 6"
+    tcpdump = f"tcpdump -i eth0 -nt -c 1 '{wanted}'"
+    with start("h4", f"exec timeout {WAIT_LIMIT_S} {tcpdump}") as capture:
+        assert capture.stdout is not None  # noqa: S101 - for the type checker
+        try:
+            if not any("listening on" in line for line in capture.stdout):
+                raise DemoFailure(f"h4$ {tcpdump}: it did not start")
+            run("h1", f"docker exec {here.container} wget -qO- http://{there.addr}")
+            packet = [line.partition(", seq ")[0].rstrip() for line in capture.stdout if line.startswith("IP ")]
+        finally:
+            capture.terminate()
+    prompt("h4", tcpdump)
+    print("\n".join(packet), flush=True)
+    if not re.search(rf"VXLAN.*> {re.escape(there.addr)}\.80:", " ".join(packet)):
+        raise DemoFailure("the request was not captured inside VXLAN")
 
 
-def change_it() -> None:
-    """Scales the service, and updates it task by task."""
-    say("Scaling, and a rolling update")
-    run("h1", "pyswarm service scale web=12")
-    run("h1", "pyswarm service update --env-add A=1 --update-parallelism 4 web")
+def serve_https() -> None:
+    """Gives the service a domain, and asks for it with a client that trusts the swarm's CA."""
+    heading("With a domain, every host serves HTTPS. The certificate is from the swarm's own CA")
+    run("h1", f"pyswarm service update --detach --domain-add {DOMAIN} web")
+    run("h1", "pyswarm domain ca > ca.pem", directory=LAB.datadir)
+    resolve = f"--resolve {DOMAIN}:443:{HOSTS['h2'].address}"
+    request(f"curl -fsS --cacert ca.pem {resolve} https://{DOMAIN}", LAB.datadir)
 
 
-def read_logs() -> None:
-    """Reads the logs of all tasks on all hosts in one stream, which also includes tasks that start meanwhile."""
-    say("The logs of all tasks of a service, while it is scaled")
-    loop = "'i=0; while true; do i=$((i + 1)); echo tick $i; sleep 1; done'"
-    run("h1", f"pyswarm service create --quiet --name clock --replicas 2 busybox:latest sh -c {loop}")
-    print("h1$ pyswarm service logs -f clock", flush=True)
-    with subprocess.Popen(
-        [*LAB, "exec", "h1", "--", "pyswarm", "service", "logs", "-f", "clock"], text=True, stdout=subprocess.PIPE
-    ) as process:
-        assert process.stdout is not None  # noqa: S101 - for the type checker
-        for number, line in enumerate(process.stdout):
-            print(line, end="", flush=True)
-            if number == 1:
-                run("h2", "pyswarm service scale -d clock=4")
-            if number >= LOGS_SHOWN:
-                break
-        process.send_signal(signal.SIGINT)
-    run("h1", "pyswarm service rm clock")
+def update_service() -> None:
+    """Replaces the tasks, half of them at a time."""
+    heading(f"A rolling update to version 2, {REPLICAS // 2} tasks at a time")
+    command = f"pyswarm service update --env-add VERSION=2 --update-parallelism {REPLICAS // 2} web"
+    run("h1", command, is_progress=True)
+    request(f"curl -fsS {HOSTS['h3'].address}:8080")
 
 
-def deploy_stack() -> None:
-    """Deploys two services, a network, a secret and two configs from one file, with the stock client."""
-    say(f"A stack of two services by the stock docker client, from {STACK}")
-    run("h1", f"docker stack deploy -c {STACK} hits")
-    until(
-        lambda: [t["state"] for s in ("hits_web", "hits_counter") for t in tasks_of(s)] == ["running"] * 4,
-        60,
-        "the stack's four tasks run",
-    )
-    run("h1", "docker stack services hits")
-    run("h1", "pyswarm secret ls")
-    say("The web server finds its backend by name, reads its secret, and sees the client's IP")
-    for host in HOSTS[:3]:
-        outside(f"curl -fsS http://{value('ip', host)}:8081/cgi-bin/hits")
-    run("h1", "docker stack rm hits")
+def deploy_project() -> None:
+    """Deploys two services, a network, a secret and two configs from one file."""
+    heading("A Compose project: web servers with a secret, and a backend that counts their visitors")
+    directory = REPOSITORY / "deploy" / "hits"
+    prompt("h1", f"cd {directory.relative_to(REPOSITORY)}")
+    run("h1", "pyswarm compose up", is_progress=True, directory=directory)
+    for host in ("h2", "h4"):
+        request(f"curl -fsS {HOSTS[host].address}:8081/cgi-bin/hits")
+    heading("The logs of its tasks on all hosts")
+    if "/cgi-bin/hits" not in run("h1", "pyswarm compose logs web", directory=directory):
+        raise DemoFailure("the logs do not have the requests")
 
 
-def break_it() -> None:
-    """Cuts off a worker, then kills the leader."""
-    say("h4 is cut off: its tasks run elsewhere")
-    lab("cut", "h4")
-    print("(the cable of h4 is pulled)", flush=True)
+def scrape() -> None:
+    """Shows what the leader tells Prometheus of the nodes, and of ``web``."""
+    wanted = '^pyswarm_node_up|_healthy.service="web"'
+    run(OUTSIDE, f"curl -fsS {HOSTS[leader()].address}:9323/metrics | grep -E '{wanted}'")
 
-    def moved() -> bool:
-        tasks = tasks_of("web")
-        running = [t for t in tasks if t["state"] == "running" and t["node"] != "h4"]
-        return len(running) == 12
 
-    took_s = until(moved, 60, "12 tasks running on the other hosts")
-    print(f"(12 of 12 run on h1, h2 and h3 after {took_s:.1f} s)", flush=True)
-    run("h1", "pyswarm node ls")
-    lab("heal", "h4")
-    print("(the cable of h4 is plugged in again)", flush=True)
-    leader = next(n for n in get("h1", "/nodes") if n.get("ManagerStatus", {}).get("Leader"))
-    name = leader["Description"]["Hostname"]
-    other = next(h for h in ("h1", "h2", "h3") if h != name)
-    say(f"The leader's manager, on {name}, is killed with kill -9: the next command still works")
-    lab("kill", name, "manager", "-KILL")
+def lose_host() -> float:
+    """Cuts off the worker. Returns the seconds until its tasks ran elsewhere."""
+    heading("Every host serves Prometheus metrics. The leader's include those of nodes and services")
+    scrape()
+    heading("The cable of h4 is pulled. Within seconds, its tasks run on the other hosts")
+    run(HERE, f"{LAB_TOOL} cut h4")
     started = time.monotonic()
-    run(other, "pyswarm service scale -d web=9")
-    print(f"(answered after {time.monotonic() - started:.1f} s)", flush=True)
-    run(other, "pyswarm service ls")
+    wait_until(lambda: sum(task.host != "h4" for task in web_tasks()) == REPLICAS, "h4's tasks run elsewhere")
+    took_s = time.monotonic() - started
+    run("h1", "pyswarm service ps web -f desired-state=running --format '{{.Node}}' | sort | uniq -c")
+    heading(f"The metrics show that h4 is down, and that web has its {REPLICAS} tasks again")
+    scrape()
+    return took_s
 
 
-def clean_up() -> None:
-    """Removes the service."""
-    say("Remove the service")
-    run("h1", "pyswarm service rm web")
+def lose_leader() -> float:
+    """Kills the leader's manager. Returns the seconds until another one had accepted a change."""
+    heading("h4 comes back, and the leader is killed. The managers elect a new one, which takes the next command")
+    run(HERE, f"{LAB_TOOL} heal h4")
+    wait_for_nodes()
+    lost = leader()
+    other = next(host for host in ("h1", "h2") if host != lost)
+    run(HERE, f"{LAB_TOOL} kill {lost} manager")
+    started = time.monotonic()
+    run(other, f"pyswarm service scale --detach web={REPLICAS + 2}")
+    took_s = time.monotonic() - started
+    run(other, "pyswarm node ls")
+    return took_s
+
+
+def tell() -> None:
+    """Runs all steps, and sums them up."""
+    started = time.monotonic()
+    make_hosts()
+    hosts_up = time.monotonic()
+    form_cluster()
+    formed_s = time.monotonic() - hosts_up
+    create_service()
+    cross_hosts()
+    serve_https()
+    update_service()
+    deploy_project()
+    replaced_s = lose_host()
+    elected_s = lose_leader()
+    heading("That was pyswarm")
+    print(
+        "Four hosts joined with tokens. They ran a service and a Compose project, with a routing mesh, names,\n"
+        "an overlay network from etcd and VXLAN, HTTPS, a rolling update and metrics. The cluster went on after\n"
+        "it lost a host, and its leader."
+    )
+    for took_s, what in (
+        (formed_s, "to form the cluster"),
+        (replaced_s, "from losing h4 until its tasks ran elsewhere"),
+        (elected_s, "from killing the leader until the next change was accepted"),
+        (time.monotonic() - started, "for the whole demo"),
+    ):
+        print(f"{took_s:7.1f} s  {what}")
+    heading("The hosts keep running: for a shell on h1, for the dashboard, and to remove them")
+    print(f"{LAB_TOOL} exec h1 -- bash")
+    # On a host, its port would be in that host's network namespace, which a browser does not reach.
+    print(f".venv/bin/pyswarm -H unix://{HOSTS['h1'].api_socket} dashboard")
+    print("make demo-down")
 
 
 def main() -> int:
-    """Runs all steps. Returns exit code 1, after one line, when a step failed."""
+    """Returns the exit code."""
     try:
-        print("# Four hosts: network namespaces, each with an engine and a pyswarmd of its own", flush=True)
-        lab("down", quiet=True)
-        lab("up", str(len(HOSTS)))
-        make_cluster()
-        run_service()
-        reach_it()
-        serve_https()
-        cross_hosts()
-        change_it()
-        read_logs()
-        deploy_stack()
-        break_it()
-        clean_up()
+        tell()
     except KeyboardInterrupt:
         print("\ninterrupted; the lab is still there: `make demo` starts over, `make demo-down` removes it")
         return 130
@@ -322,15 +373,6 @@ def main() -> int:
             file=sys.stderr,
         )
         return 1
-    say("The four hosts keep running. To use them:")
-    print(
-        "  deploy/lab/lab --name demo exec h1 -- bash        a shell on h1, then: pyswarm node ls\n"
-        "  deploy/lab/lab --name demo status                 what runs where\n"
-        "  make demo-down                                    remove all of it"
-    )
-    # On a host, its port would be in that host's network namespace, which a browser does not reach.
-    say("To see them in a browser, open the dashboard:")
-    print(f"  .venv/bin/pyswarm -H unix://{value('socket', 'h1')} dashboard")
     return 0
 
 

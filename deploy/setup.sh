@@ -10,9 +10,9 @@ cd "$(dirname "$0")/.."
 PATH=$PWD/.lab/bin:$PATH:/usr/local/sbin:/usr/sbin:/sbin
 
 # Each is PACKAGE or PACKAGE:PROGRAM. A program counts wherever it came from, as dockerd does from Docker CE.
-for_demo=(docker.io:dockerd etcd-server:etcd iproute2:ip nftables:nft iptables busybox-static tcpdump curl
-  util-linux:nsenter haproxy python3-venv)
-for_tests=("${for_demo[@]}" etcd-client:etcdctl iperf3 procps:ps e2fsprogs:mkfs.ext4 docker-registry vagrant mmdebstrap
+for_demo=(docker.io:dockerd etcd-server:etcd etcd-client:etcdctl iproute2:ip nftables:nft iptables busybox-static tcpdump
+  curl util-linux:nsenter haproxy python3-venv)
+for_tests=("${for_demo[@]}" iperf3 procps:ps e2fsprogs:mkfs.ext4 docker-registry vagrant mmdebstrap
   openssl openssh-client:ssh openssh-server:sshd btrfs-progs:mkfs.btrfs xfsprogs:mkfs.xfs restic rsync wireguard-go
   wireguard-tools:wg qemu-system-x86:qemu-system-x86_64 pebble prometheus prometheus-alertmanager chromium
   bind9:named)

@@ -1,11 +1,10 @@
 # A web server that counts its visitors, and the cache-like backend that keeps the count. Both are made of busybox:
-#   docker stack deploy -c docker-stack.yml hits
-version: "3.8"
+#   pyswarm compose up
 
 services:
   web:
     image: busybox:latest
-    command: httpd -f -p 80 -h /www
+    command: httpd -f -vv -p 80 -h /www
     ports:
       - "8081:80"
     networks:
