@@ -6,6 +6,7 @@ from pathlib import Path
 import click
 import pytest
 from support.fake_ssh_hosts import FakeHost, FakeSwarm
+from support.pages import ROOT, commands, section
 from support.provision import node
 
 from pyswarm.cli.provision import add, create, members, ports, upgrade
@@ -52,6 +53,15 @@ def test_the_first_hosts_become_managers_and_the_others_workers(
     assert swarm.spec["Pyswarm"]["VolumeBackupEvery"] == 3600
     assert [each.token for each in hosts] == [hosts[0].token] * 5 != [""] * 5
     assert ("tolerate no more failures" in capsys.readouterr().err) == (managers == 2)
+
+
+def test_the_readmes_command_makes_the_swarm_that_it_describes(hosts: list[FakeHost], swarm: FakeSwarm) -> None:
+    argv = next(commands(section(ROOT / "README.md", "## A Compose project from a laptop")))
+    assert argv[:2] == ["swarm", "create"]
+    create.create.main(argv[2:], standalone_mode=False)
+    assert [each.role for each in hosts] == ["manager"] * 3 + [""] * 2
+    assert (swarm.spec["Pyswarm"]["Encrypted"], swarm.spec["Pyswarm"]["VolumeBackupEvery"]) == (True, 3600)
+    assert argv[-1] in str(swarm.spec)
 
 
 def test_projects_of_docker_compose_are_listed_with_the_options_that_they_were_given(

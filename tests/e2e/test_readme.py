@@ -1,0 +1,68 @@
+"""The README's two examples work as they are written.
+
+``swarm create`` needs hosts with systemd: its line runs on hosts in memory, in
+``tests/unit/cli/provision/test_commands.py``, and ``make test-ssh`` has real ones.
+"""
+
+import re
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from support.cluster import Cluster
+from support.env import require_binary, require_root, wait_until
+from support.lab import Lab
+from support.laptop import Laptop, ssh_access
+from support.pages import ROOT, commands, section
+from support.runbook import commands_of, missing_lines
+
+pytestmark = pytest.mark.e2e
+
+README = ROOT / "README.md"
+TOKEN = "SWMTKN-1-..."
+
+
+@pytest.fixture(scope="module")
+def by_hand() -> Iterator[tuple[Cluster, str]]:
+    """The cluster that the first example makes, and what its last command printed."""
+    require_root()
+    require_binary("docker", "dockerd", "etcd", "nft", "curl")
+    with Lab("readme") as lab:
+        lab.down()
+        lab.up(2)
+        values, printed = {"192.0.2.1": lab.ip("h1"), "service create": "service create --no-resolve-image"}, ""
+        for command in commands_of(section(README, "## A cluster by hand")):
+            line = command.line
+            for example, value in values.items():
+                line = line.replace(example, value)
+            (host,) = command.hosts or ["h1"]
+            printed = lab.sh(host, "bash", "-o", "pipefail", "-c", line, timeout_s=120).stdout
+            if token := re.search(r"SWMTKN-1-\S+", printed):
+                values[TOKEN], printed = token[0], printed.replace(token[0], TOKEN)
+            assert not missing_lines(command.output, printed), printed
+        yield Cluster(lab, hosts=2, managers=1), printed
+
+
+def test_a_cluster_is_formed_by_hand_and_scraped(by_hand: tuple[Cluster, str]) -> None:
+    cluster, scraped = by_hand
+    assert sorted(task.node for task in cluster.running("web")) == ["h1", "h1", "h2", "h2"]
+    assert f"\n{scraped}```" in README.read_text()
+
+
+def test_a_compose_project_is_deployed_from_a_laptop(by_hand: tuple[Cluster, str], tmp_path: Path) -> None:
+    """With the demo's project as the reader's own. ``test_shop.py`` has the shop, which takes minutes to build."""
+    lab = by_hand[0].lab
+    laptop = Laptop(lab, tmp_path / "laptop")
+    project = shutil.copytree(ROOT / "deploy/hits", laptop.home / "hits")
+    _create, up, _move_in = commands(section(README, "## A Compose project from a laptop"))
+    with ssh_access(laptop, "h1", tmp_path / "sshd"):
+        laptop.env["PYSWARM_HOST"] = f"ssh://root@manager{lab.socket('h1')}"
+        printed = laptop.run("env", f"--chdir={project}", "pyswarm", *up, timeout_s=180).stdout
+    (address,) = set(re.findall(r"http://\S+:8081", printed))
+
+    def is_counted() -> bool:
+        answer = laptop.run("curl", "-fsS", "-m", "5", f"{address}/cgi-bin/hits", check=False).stdout
+        return bool(re.match(r"hit \d+, .* with a token of 20 bytes", answer))
+
+    wait_until(is_counted, 30, "the printed address answers")
