@@ -57,6 +57,7 @@ def run_in_docker_swarm(lab: Lab, directory: Path) -> None:
         ("secret", "create", "unused", f"{directory}/own.txt"),
         ("config", "create", "--template-driver", "golang", "settings", f"{directory}/template"),
         ("network", "create", "-d", "overlay", "--attachable", "shared"),
+        ("network", "create", "-d", "overlay", "--opt", "encrypted", "private"),
         ("node", "update", "--label-add", "zone=far east", "h3"),
         *(("node", "update", "--availability", "drain", host) for host in ("h1", "h2")),
         ("stack", "deploy", "--resolve-image", "never", "-c", f"{directory}/stack.yml", "app"),
@@ -101,5 +102,6 @@ def test_secrets_configs_networks_labels_and_data_arrive(lab: Lab, tmp_path: Pat
     assert (secrets["key"], secrets["unused"]) == ({"price": "$5"}, {})
     assert [task.node for task in swarm.wait_running("app_web", 1)] == ["h3"]
     assert swarm.get("/networks/shared")["Attachable"]
+    assert "encrypted" in swarm.get("/networks/private")["Options"]
     inside(swarm, "app_web", "ping -c1 db")
     assert all(each.startswith("pyswarm volume adopt") for each in page.left())
