@@ -16,7 +16,8 @@ MOVED_VOLUMES_LABEL = "pyswarm.compose.moved-volumes"
 VOLUME_LABEL = "com.pyswarm.volume"
 #: On each service that ``compose up`` has made, with the project's name.
 PROJECT_LABEL = "pyswarm.compose.project"
-#: On the config that records how a project has moved in from Docker Compose, with the project's name.
+#: With the name of a project that has moved in from Docker Compose: on the config that records how, and on the
+#: services that a client has made by that record.
 MOVED_IN_LABEL = "pyswarm.compose.moved-in"
 #: On a service of a project, with the value ``AUTO``: its file has such a configuration, but no ``order`` in it.
 UPDATE_ORDER_LABEL = "pyswarm.compose.update-order"

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common import features
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind
 from pyswarm.common.domains import read_spec
 from pyswarm.common.errors import PyswarmError
@@ -91,6 +91,8 @@ class StackCheck:
     ) -> Refusal | None:
         """The first of these parts that would be refused once the services ``removed`` are gone."""
         await self._raft.read_barrier()
+        if refusal := _unaware_of_move(callers_view(self._store.view), services):
+            return refusal
         failure = await first_failure(_spec_checks(callers_view(self._store.view), networks, services))
         tx = Transaction(self._store.view, timestamp(self._clock.now()))
         # A large stack takes seconds. Others get their turn meanwhile.
@@ -130,6 +132,17 @@ class StackCheck:
         known = callers_view(self._store.view).services
         refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)
         return Refusal("service", refused[0].name, str(refused[1])) if refused else None
+
+
+def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> Refusal | None:
+    """Clients of earlier releases do not read where a project that has moved in has its data, and would give it
+    empty volumes. So would a rollback to before the move."""
+    moved = {config.spec.labels.get(MOVED_IN_LABEL) for config in view.configs.values()} - {None}
+    for spec in services:
+        if (project := spec.labels.get(PROJECT_LABEL)) in moved and MOVED_IN_LABEL not in spec.labels:
+            remedy = "run 'compose up' with pyswarm 0.5 or later"
+            return Refusal("service", spec.name, f"{project} has moved in, and would lack its data: {remedy}")
+    return None
 
 
 def _spec_checks(

@@ -24,7 +24,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.engine_socket import KEEP_LABEL
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL
 
 _RESOLVE_IMAGE = {"": "changed", "missing": "changed", "always": "always", "never": "never", "build": "never"}
 
@@ -96,6 +96,8 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     deploy = scheduling.deploy(name, service, jobs, notices)
     deploy["labels"] = {**deploy.get("labels", {}), PROJECT_LABEL: project.name}
     deploy["labels"] |= update_labels(project, name, deploy)
+    if project.moved_in is not None:
+        deploy["labels"][MOVED_IN_LABEL] = project.name
     had_socket = project.moved_in is not None and name in project.moved_in.socket_users
     if had_socket and KEEP_LABEL not in service.get("labels", {}):
         # The swarm's API would give it all hosts and secrets, which its owner has never allowed.

@@ -75,6 +75,7 @@ def test_every_copy_mounts_the_servers_data(shop: Path, is_on_server: bool) -> N
     sources = {mount["Target"]: mount["Source"] for mount in mounts}
     assert sources.pop("/new").startswith("shop_dbx-")
     assert sources == {"/db": f"{server}/db", "/wal": f"{server}/db/wal", "/anonymous": ANONYMOUS, "/x": "/srv/x"}
+    assert translation.stack.services[0]["Labels"]["pyswarm.compose.moved-in"] == "shop"
     assert not any("write ./" in notice for notice in translation.notices)
 
 
