@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[3]
         ("container", "pyswarm.mesh.prefer-local", "belongs on a service (deploy.labels, or --label)"),
         ("volume", "pyswarm.stanby", "did you mean pyswarm.standby?"),
         ("node", "PySwarm.Proxy", "did you mean pyswarm.proxy?"),
-        ("node", "pyswarm.zone", "pyswarm reads pyswarm.proxy, pyswarm.public-addr, pyswarm.ssh of a node"),
+        ("node", "pyswarm.zone", "pyswarm.proxy, pyswarm.public-addr, pyswarm.reboot, pyswarm.ssh of a node"),
         ("network", "pyswarm.encrypted", "pyswarm reads no label of a network"),
     ],
 )
