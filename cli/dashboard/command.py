@@ -2,14 +2,12 @@
 
 import html
 import os
-import signal
 import sys
 import tempfile
 import threading
 import webbrowser
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from types import FrameType
 
 import click
 
@@ -18,10 +16,8 @@ from pyswarm.cli.dashboard.server import DashboardServer
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit
+from pyswarm.cli.shared.signals import signals_as_ctrl_c
 from pyswarm.common.text import escaped
-
-#: These end the open shells too, as Ctrl-C does.
-_END_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 
 
 @command("dashboard", "pyswarm dashboard\npyswarm dashboard --port 9000 --no-open")
@@ -40,23 +36,14 @@ def dashboard(client: Client, no_open: bool, port: int) -> None:
         server = DashboardServer(client.host, port)
     except OSError as exc:
         raise CliError(f"cannot listen on 127.0.0.1:{port}: {exc.strerror}. Choose another --port") from exc
-    for number in _END_SIGNALS:
-        if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
-            signal.signal(number, _interrupt)
-    with server, ExitStack() as cleanup, suppress(KeyboardInterrupt):
+    # A signal ends the open shells too.
+    with signals_as_ctrl_c(), server, ExitStack() as cleanup, suppress(KeyboardInterrupt):
         click.echo(escaped(f"Dashboard of {client.host}. Press Ctrl-C to stop."), err=True)
         emit(server.url)
         sys.stdout.flush()
         if not no_open and _has_screen():
             _open_browser(server.url, Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="pyswarm-"))))
         server.serve_forever()
-
-
-def _interrupt(_number: int, _frame: FrameType | None) -> None:
-    """Only once, as a closed terminal sends SIGHUP twice, and the second would cut the clean-up short."""
-    for number in _END_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-    raise KeyboardInterrupt
 
 
 def _has_screen() -> bool:

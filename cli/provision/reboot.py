@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote
@@ -24,10 +24,10 @@ from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
-from pyswarm.cli.provision.plan import upgrade_order
 from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, UsageError
 from pyswarm.cli.shared.output import emit, note
-from pyswarm.cli.shared.units import parse_duration
+from pyswarm.cli.shared.signals import signals_as_ctrl_c
+from pyswarm.cli.shared.units import parse_duration, parse_time
 from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
@@ -46,6 +46,8 @@ _BUSY_TIMEOUT_S = 60.0
 #: A status may be this old, and so not count the tasks that a node gets back.
 _STATUS_AGE_S = 2
 _MAX_SILENCE_S = 24 * 3600
+#: The leader may still judge a status in which the node is being rebooted.
+_LAST_SILENCE_S = 5
 
 
 @command("reboot", "pyswarm node reboot h2\npyswarm node reboot --all\npyswarm node reboot admin@192.0.2.2")
@@ -80,7 +82,9 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
             emit(escaped(f"The reboot of {needed} loses the quorum: until the host is back, nothing is repaired."))
             if not force and not is_confirmed(client):
                 raise CliError("nothing was rebooted")
-        _reboot_all(client, by_node, key, timeout_s)
+        managers = [by_node[n["ID"]] for n in nodes if n["ID"] in by_node and n.get("ManagerStatus")]
+        with signals_as_ctrl_c():
+            _reboot_all(client, by_node, managers, key, timeout_s)
     emit(escaped(f"Rebooted {hostnames([node for node in nodes if node['ID'] in by_node])}."))
     even_out(client)
 
@@ -101,7 +105,9 @@ def _obstacles(local_node_id: str, facts: Facts) -> list[str]:
     return [] if facts.has_systemd else ["it does not run systemd: drain it, and reboot it yourself"]
 
 
-def _reboot_all(client: Client, by_node: dict[str, SshHost], key: str, timeout_s: float) -> None:
+def _reboot_all(
+    client: Client, by_node: dict[str, SshHost], managers: Sequence[SshHost], key: str, timeout_s: float
+) -> None:
     remaining = dict(by_node)
     current: _Reboot | None = None
     try:
@@ -110,10 +116,10 @@ def _reboot_all(client: Client, by_node: dict[str, SshHost], key: str, timeout_s
             nodes = asked_again(lambda: client.listed("nodes", {"id": list(remaining)}), note)
             if not nodes:
                 raise CliError("the remaining nodes were removed")
-            node_id = upgrade_order(nodes)[0]["ID"]
-            current = _Reboot(client, remaining[node_id], node_id, key, timeout_s)
-            current.run()
-            del remaining[node_id]
+            node = reboot_plan.next_node(nodes)
+            current = _Reboot(client, remaining[node["ID"]], node, key, timeout_s)
+            current.run(managers)
+            del remaining[node["ID"]]
     except (CliError, Detached, KeyboardInterrupt) as exc:
         rest = [host.name for host in remaining.values() if not (current and current.has_rebooted(host))]
         advice = f". To continue, run 'pyswarm node reboot {' '.join(rest)}'" if rest else ""
@@ -126,10 +132,11 @@ def _reboot_all(client: Client, by_node: dict[str, SshHost], key: str, timeout_s
 class _Reboot:
     """The reboot of one host."""
 
-    def __init__(self, manager: Client, host: SshHost, node_id: str, key: str, timeout_s: float) -> None:
+    def __init__(self, manager: Client, host: SshHost, node: Node, key: str, timeout_s: float) -> None:
         self._manager = manager
         self._host = host
-        self._node_id = node_id
+        self._node = node
+        self._node_id = node["ID"]
         self._key = key
         self._timeout_s = timeout_s
         self._is_rebooted = False
@@ -138,15 +145,21 @@ class _Reboot:
         """Whether this has told the host to reboot."""
         return self._is_rebooted and host is self._host
 
-    def run(self) -> None:
-        """Returns once the swarm is as healthy as before. However it ends, the node gets its settings back."""
+    def run(self, managers: Sequence[SshHost]) -> None:
+        """Returns once the swarm is as healthy as before. However it ends, the node gets its settings back, if
+        need be through one of the ``managers``."""
         before, zones = self._health(), reboot_plan.zones_with(self._node_id, self._zones())
+        if reboot_plan.is_marked(self._node):
+            before = before._replace(missing_tasks=0)  # they may be missing because of the killed run
+        silent_until_s = self._silent_until_s()
         try:
             self._silence(self._timeout_s)
             self._change(reboot_plan.mark)
             self._leave_dns()
             self._move_volumes()
             self._drain()
+            # A synchronous standby that has become current meanwhile would take over by a failover.
+            self._move_volumes()
             self._restart()
             self._change(reboot_plan.restore)
             time.sleep(_STATUS_AGE_S)
@@ -154,8 +167,14 @@ class _Reboot:
             self._wait(
                 "until the swarm is as healthy as before", lambda: reboot_plan.why_worse(self._health(), before)
             )
+            self._change(reboot_plan.finish)
+        except BaseException:
+            self._give_up([self._manager, *(each.client for each in managers if each is not self._host)])
+            raise
         finally:
-            self._finish()
+            with suppress(CliError):  # then it ends by itself
+                left_s = max(round(silent_until_s - time.time()), _LAST_SILENCE_S)
+                set_silence(self._manager, min(left_s, _MAX_SILENCE_S))
         if zones:
             self._wait(
                 "for its DNS records", lambda: reboot_plan.why_not_in_dns(self._node_id, self._zones(), zones)
@@ -197,7 +216,7 @@ class _Reboot:
 
     def _movable(self) -> list[Volume]:
         own = (volume for volume in self._volumes() if volume["Pyswarm"].get("NodeID") == self._node_id)
-        return [volume for volume in own if reboot_plan.standby_of(volume) and volume["Pyswarm"].get("UsedBy")]
+        return [volume for volume in own if reboot_plan.should_move(volume)]
 
     def _drain(self) -> None:
         node = self._ask(lambda: self._manager.one("nodes", self._node_id))
@@ -223,7 +242,8 @@ class _Reboot:
 
     def _why_away(self) -> str:
         try:
-            if self._host.run(f"test -e {_BOOT_MARKER}").code == 0:
+            # Any other code comes from a shell that the shutdown has disturbed.
+            if self._host.run(f"test -e {_BOOT_MARKER}").code != 1:
                 return "it has not shut down"
             unlock(self._host, self._key)
             if reason := why_disconnected(self._host.client.get("/info")["Swarm"]):
@@ -232,13 +252,16 @@ class _Reboot:
         except CliError as exc:
             return str(exc)
 
-    def _finish(self) -> None:
-        """A host that returns late must not stay drained, as tasks wait for its data."""
-        try:
-            self._change(reboot_plan.finish)
-            self._if_supported(lambda: set_silence(self._manager, 0))
-        except CliError as exc:
-            report(self._host, f"warning: it may still be drained, until this command is run for it again: {exc}")
+    def _give_up(self, managers: Sequence[Client]) -> None:
+        """A host that returns late must not stay drained, as tasks wait for its data. The command's own manager
+        may be that host. Nothing is printed before the change, as the terminal may be gone."""
+        with suppress(KeyboardInterrupt):
+            for manager in managers:
+                with suppress(CliError):
+                    asked_again(partial(change_node, manager, self._node_id, reboot_plan.finish), lambda _: None)
+                    return
+        remedy = reboot_plan.finish_command(self._node)
+        report(self._host, f"warning: it may still be drained and without DNS records: run '{remedy}'")
 
     def _wait(self, what: str, problem: Callable[[], str]) -> None:
         report(self._host, f"waiting {what}")
@@ -252,6 +275,11 @@ class _Reboot:
     def _silence(self, duration_s: float) -> None:
         seconds = min(round(duration_s + RETRY_TIMEOUT_S), _MAX_SILENCE_S)
         self._if_supported(lambda: set_silence(self._manager, seconds))
+
+    def _silent_until_s(self) -> float:
+        """The end of the user's own silence."""
+        found = self._if_supported(lambda: self._manager.get("/pyswarm/notify")) or {}
+        return parse_time(found["SilentUntil"]).timestamp() if found.get("SilentUntil") else 0.0
 
     def _health(self) -> reboot_plan.Health:
         return reboot_plan.health_of(self._ask(lambda: self._manager.get("/pyswarm/status")), self._volumes())

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.provision.checks import hostnames
-from pyswarm.cli.provision.plan import why_quorum_needs
+from pyswarm.cli.provision.plan import upgrade_order, why_quorum_needs
 from pyswarm.common.docker.labels import REBOOT_LABEL
 
 if TYPE_CHECKING:
@@ -41,6 +42,23 @@ def finish(spec: NodeSpec) -> bool:
     return restore(spec) and spec["Labels"].pop(REBOOT_LABEL) is not None
 
 
+def is_marked(node: Node) -> bool:
+    """Whether a run has begun with the node, and has not finished."""
+    return REBOOT_LABEL in (node["Spec"].get("Labels") or {})
+
+
+def next_node(nodes: Sequence[Node]) -> Node:
+    """A node that a killed run has left is first, as it may still be drained."""
+    return min(upgrade_order(nodes), key=lambda node: not is_marked(node))
+
+
+def finish_command(node: Node) -> str:
+    """The command that gives the node its availability back, and removes its mark."""
+    spec = node["Spec"].copy()
+    restore(spec)
+    return f"pyswarm node update --availability {spec['Availability']} --label-rm {REBOOT_LABEL} {node['ID']}"
+
+
 def _set(spec: NodeSpec, availability: str, order: str) -> None:
     spec["Availability"] = availability
     spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), "DrainOrder": order}
@@ -59,6 +77,12 @@ def standby_of(volume: Volume) -> str:
     standby = volume["Pyswarm"].get("Standby", {})
     is_complete = standby["State"] == "current" if standby.get("State") else standby.get("Age") is not None
     return standby.get("Hostname", "") if is_complete else ""
+
+
+def should_move(volume: Volume) -> bool:
+    """A synchronous standby would take over by a failover, also for a task that only waits for the volume."""
+    about = volume["Pyswarm"]
+    return bool(standby_of(volume) and (about.get("UsedBy") or about["Standby"].get("State")))
 
 
 def zones_with(node_id: str, zones: Iterable[Any]) -> frozenset[str]:
@@ -95,7 +119,7 @@ class Health(NamedTuple):
 
 def health_of(status: Any, volumes: Iterable[Volume]) -> Health:
     """Leaves out that nodes are being rebooted."""
-    problems = (each for each in status["Problems"] if not each["ID"].endswith("/reboot"))
+    problems = (each for each in status["Problems"] if not re.fullmatch("node/.+/reboot", each["ID"]))
     tasks = status["Summary"]["Tasks"]
     return Health(
         {(each["ID"], each["Severity"]): each["Title"] for each in problems},

@@ -1,7 +1,9 @@
 """What ``node reboot`` does in which order, and what it leaves behind. ``make test-ssh`` has real hosts."""
 
+import signal
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import click
@@ -30,7 +32,10 @@ class Swarm(FakeSwarm):
         self.problems: list[dict[str, str]] = []
         self.volumes: list[dict[str, Any]] = []
         self.zone_error = ""
+        self.running: Callable[[], int] = lambda: 1
         self.silence_s = 0
+        self.silent_until: str | None = None
+        self.after_drain: Callable[[], object] = lambda: None
         self.after_reboot: Callable[[], object] = lambda: None
 
     def settings(self) -> set[tuple[str, ...]]:
@@ -56,6 +61,7 @@ class Rebootable(FakeHost):
 
     _swarm: Swarm
     stays_up = False
+    is_away = False
 
     def run(self, script: str, _files: object = None, _on_line: object = None) -> Output:
         if script != "systemctl reboot":
@@ -67,10 +73,11 @@ class Rebootable(FakeHost):
         raise CliError("the SSH session ended early")
 
     def get(self, path: str) -> Any:
-        tasks = {"Tasks": {"Running": 1, "Desired": 1}}
+        tasks = {"Tasks": {"Running": self._swarm.running(), "Desired": 1}}
         own = {
             "/pyswarm/status": {"Problems": self._swarm.problems, "Summary": tasks, "Stale": False},
             "/pyswarm/volumes": {"Volumes": self._swarm.volumes},
+            "/pyswarm/notify": {"SilentUntil": self._swarm.silent_until},
             "/pyswarm/zones": [self._swarm.zone()],
         }
         return own[path] if path in own else super().get(path)
@@ -80,16 +87,22 @@ class Rebootable(FakeHost):
         return [each for each in nodes if not filters or each["ID"] in filters["id"]]
 
     def post(self, path: str, body: Any, **query: str) -> Any:
+        if self.is_away:
+            raise CliError("SSH failed")
         if path == "/pyswarm/notify/silence":
             self._swarm.silence_s = body["Seconds"]
         elif path.endswith("/move"):
             self._swarm.events.append(f"move {path.split('/')[3]} to {query['to']}")
+            moved = next(each for each in self._swarm.volumes if each["Name"] == path.split("/")[3])
+            moved["Pyswarm"]["NodeID"] = "id3"
             return {"ID": "op", "Kind": "move", "Name": "data", "State": "completed", "Warnings": []}
         elif path.startswith("/nodes/"):
             changed = self._swarm.nodes[path.split("/")[2]]
             if changed["Spec"]["Availability"] != body["Availability"]:
                 self._swarm.events.append(f"{body['Availability']} {changed['Description']['Hostname']}")
             changed["Spec"] = body
+            if body["Availability"] == "drain":
+                self._swarm.after_drain()
         else:
             super().post(path, body)
         return None
@@ -127,7 +140,7 @@ def test_records_and_volumes_with_a_complete_standby_leave_before_the_reboot(swa
     ]
     run("h2")
     assert swarm.events == ["wait 60", "move data to h3", "drain h2", "reboot h2", "active h2", "wait 2"]
-    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 0)
+    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 5)
 
 
 def test_the_leader_is_last_and_each_manager_is_unlocked(swarm: Swarm) -> None:
@@ -144,14 +157,14 @@ def test_a_new_problem_stops_the_reboots_and_an_old_one_does_not(swarm: Swarm) -
     )
     with pytest.raises(CliError, match=r"b is down. To continue, run 'pyswarm node reboot root@h1 root@h3'$"):
         run("--all")
-    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 0)
+    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 5)
 
 
 def test_a_host_that_does_not_return_is_not_left_drained(swarm: Swarm) -> None:
     swarm.hosts[1].stays_up = True
     with pytest.raises(CliError, match=r"it has not shut down$"):
         run("h2")
-    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 0)
+    assert (swarm.settings(), swarm.silence_s) == (UNCHANGED, 5)
 
 
 def test_nothing_is_drained_while_the_zone_keeps_the_address(swarm: Swarm) -> None:
@@ -179,6 +192,69 @@ def test_a_run_after_a_killed_one_restores_the_settings_from_before_that(swarm: 
     run("h2")
     after = swarm.nodes["id2"]["Spec"]
     assert (after["Availability"], after["Pyswarm"]) == ("pause", {"DrainOrder": "stop-first"})
+
+
+@pytest.mark.parametrize("number", [signal.SIGHUP, signal.SIGTERM])
+def test_a_closed_terminal_leaves_no_node_drained(swarm: Swarm, number: int) -> None:
+    swarm.after_drain = lambda: signal.raise_signal(number)
+    earlier = signal.signal(number, lambda *_: pytest.fail("the command would have died"))
+    try:
+        with pytest.raises(Detached):
+            run("h2")
+    finally:
+        signal.signal(number, earlier)
+    assert (swarm.events, swarm.settings()) == (["wait 60", "drain h2", "active h2"], UNCHANGED)
+
+
+def test_another_manager_restores_the_commands_own_if_that_stays_away(swarm: Swarm) -> None:
+    def lose() -> None:
+        swarm.hosts[0].is_away = swarm.hosts[0].stays_up = "reboot h1" in swarm.events
+
+    swarm.after_reboot = lose
+    with pytest.raises(CliError, match="until it is back"):
+        run("--all")
+    assert swarm.settings() == UNCHANGED
+
+
+def test_a_mark_that_cannot_be_removed_is_a_failure_with_a_remedy(
+    swarm: Swarm, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def running() -> int:
+        swarm.hosts[0].is_away = "active h2" in swarm.events
+        return 1
+
+    swarm.running, swarm.zone = running, lambda: {"Name": "example.org", "Hosts": []}
+    with pytest.raises(CliError, match="SSH failed"):
+        run("h2")
+    assert "'pyswarm node update --availability active --label-rm pyswarm.reboot id2'" in capsys.readouterr().err
+
+
+def test_a_shell_that_the_shutdown_kills_is_no_sign_of_a_boot(swarm: Swarm) -> None:
+    swarm.hosts[1].run = lambda _script: Output(143, [])
+    with pytest.raises(CliError, match="it has not shut down"):
+        run("h2")
+
+
+def test_a_standby_that_becomes_current_during_the_drain_gets_the_volume(swarm: Swarm) -> None:
+    swarm.volumes = [data := volume("data", Hostname="h3", State="resynchronizing")]
+    swarm.after_drain = lambda: data["Pyswarm"].update(UsedBy=[], Standby={"Hostname": "h3", "State": "current"})
+    run("h2")
+    assert swarm.events[1:4] == ["drain h2", "move data to h3", "reboot h2"]
+
+
+def test_the_users_own_silence_goes_on(swarm: Swarm) -> None:
+    swarm.silent_until = (datetime.now(UTC) + timedelta(hours=4)).isoformat()
+    run("h2")
+    assert swarm.silence_s == pytest.approx(4 * 3600, abs=60)
+
+
+def test_the_node_of_a_killed_run_is_first_and_its_tasks_are_awaited(swarm: Swarm) -> None:
+    reboot_plan.mark(swarm.nodes["id3"]["Spec"])
+    reboot_plan.drain(swarm.nodes["id3"]["Spec"])
+    swarm.running = lambda: 0
+    with pytest.raises(CliError, match="not all tasks run"):
+        run("--all")
+    assert [each for each in swarm.events if "reboot" in each] == ["reboot h3"]
 
 
 def test_it_asks_before_it_loses_the_quorum(swarm: Swarm, monkeypatch: pytest.MonkeyPatch) -> None:
