@@ -1,11 +1,16 @@
 """Which services are Traefik, what those behind it get, and what replaces its labels."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
+from support.translated import project_of
 
+from pyswarm.cli.composefile.cluster.translate import translate
+from pyswarm.cli.composefile.project.model import MovedIn
 from pyswarm.cli.deploy.traefik.domains import without_traefik
 from pyswarm.cli.deploy.traefik.labels import behind_traefik, container_labels, marked_if_traefik
+from pyswarm.common.docker.engine_socket import leads_to_swarm
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.traefik import NETWORK_LABEL, TRAEFIK_LABEL
 
@@ -76,3 +81,15 @@ def test_ports_are_carried_over_and_middlewares_are_named() -> None:
     assert "(auth@file, limit) are not carried over" in warning
     labels["traefik.http.services.api.loadbalancer.server.port"] = "9000"
     assert "pyswarm.domain=a.test:8080 to" in without_traefik("shop_web", labels)
+
+
+def test_only_a_container_that_had_the_engines_socket_keeps_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    service = "image: a, volumes: ['/run/docker.sock:/s']"
+    asks = f"{service}, labels: {{pyswarm.engine-socket: 'false'}}"
+    project = project_of(f"services: {{old: {{{service}}}, new: {{{service}}}, asks: {{{asks}}}}}")
+    specs = translate(project._replace(moved_in=MovedIn({}, {}, ("old", "asks"), True))).stack.services
+    with_api = (s for s in specs if leads_to_swarm("bind", "/run/docker.sock", s["Labels"], container_labels(s)))
+    assert sorted(spec["Name"] for spec in with_api) == ["app_asks", "app_new"]
