@@ -66,7 +66,7 @@ def deploy_project(
     if plan.is_empty and not stopped:
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))
     backup_ids = back_up_before(client, project.name, plan) if choices.backs_up else ()
-    if recorder is not None and not plan.is_empty:
+    if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
     # A service waits only for dependencies that are no longer stopped, and an update starts its service.
@@ -75,7 +75,7 @@ def deploy_project(
     start_services(client, plan.before, set(stopped) - set(later))
     with nullcontext() if recorder is None else recorder.applying(), deploying_secrets(client, project):
         planner.apply(plan)
-    start_services(client, plan.before, later)
+        start_services(client, plan.before, later)
     return plan
 
 

@@ -65,7 +65,7 @@ class Deployment(Object, frozen=True):
     spec: DeploymentSpec = DeploymentSpec()
     state: DeploymentState = DeploymentState.APPLYING
     user: str = ""
-    #: That of the lock under which it was made.
+    #: That of the lock under which it was made, until its client has seen the services come up.
     token: str = ""
     note: DeploymentNote = DeploymentNote()
     #: The ids of the backups that were started when the next deployment began. Some may have failed.
@@ -113,7 +113,7 @@ class DeploymentInfo(Object, frozen=True):
     state: str = ""
     note: DeploymentNote = DeploymentNote()
     is_rollback_target: bool = False
-    #: Those that exist, and the time of the newest.
+    #: Empty unless all exist or are being stored; and the time of the newest.
     backups: tuple[str, ...] = ()
     backed_up_at: datetime | None = None
     missing_images: tuple[str, ...] = ()
@@ -154,6 +154,8 @@ class RollbackPlan(Object, frozen=True):
     number: int = 0
     commit: str = ""
     backups: tuple[str, ...] = ()
+    #: If an earlier attempt has restored those already, the time in the names of the data that it has replaced.
+    replaced: str = ""
     networks: tuple[NetworkSpec, ...] = ()
     files: tuple[FileStep, ...] = ()
     services: tuple[ServiceStep, ...] = ()

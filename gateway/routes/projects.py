@@ -32,7 +32,7 @@ async def lock(request: web.Request) -> web.Response:
     asked = pb.LockProjectRequest(name=name, token=token, store=flag(request, "store"))
     asked.command, asked.client = query.get("command", ""), query.get("client", "")
     reply = await (await request.app[BACKEND].control()).call(calls.LOCK_PROJECT, asked)
-    return json_response({"Holder": reply.holder})
+    return json_response({"Holder": reply.holder} | ({"IsHalfDone": True} if reply.is_half_done else {}))
 
 
 async def unlock(request: web.Request) -> web.Response:

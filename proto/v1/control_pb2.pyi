@@ -423,10 +423,12 @@ class LockProjectRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., token: _Optional[str] = ..., command: _Optional[str] = ..., client: _Optional[str] = ..., store: _Optional[bool] = ...) -> None: ...
 
 class LockProjectReply(_message.Message):
-    __slots__ = ("holder",)
+    __slots__ = ("holder", "is_half_done")
     HOLDER_FIELD_NUMBER: _ClassVar[int]
+    IS_HALF_DONE_FIELD_NUMBER: _ClassVar[int]
     holder: str
-    def __init__(self, holder: _Optional[str] = ...) -> None: ...
+    is_half_done: bool
+    def __init__(self, holder: _Optional[str] = ..., is_half_done: _Optional[bool] = ...) -> None: ...
 
 class DeploymentRequest(_message.Message):
     __slots__ = ("name", "token", "note", "backups", "state")

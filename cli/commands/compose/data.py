@@ -11,7 +11,7 @@ from pyswarm.cli.deploy.snapshot import take_snapshot
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.output import emit_lines
+from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import MOMENT
 from pyswarm.cli.tasks.progress.operation import wait_ended
@@ -75,5 +75,7 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     run(client, plan, stay_stopped=False)
     now = take_snapshot(client, project)
     lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
+    if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):
+        warn(None, [f"stopped as before: {', '.join(stopped)}; 'pyswarm compose -p {project} start' starts them"])
     if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
         wait_until_up(client, project, names, now, is_changed=True)

@@ -88,12 +88,14 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         plan, restoring = _show(client, project, number or 0, with_data=data, waits=True)
         if any(step.is_created for step in plan.services):
             require_no_compose(client, project, "a rollback would start the project beside them")
-        if data and not (force or is_confirmed(client)):
+        if restoring is not None and not (force or is_confirmed(client)):
             raise CliError("nothing was rolled back")
         recorder, change = Recorder(client, lock), f"rollback to {plan.number}{' with data' if data else ''}"
         recorder.begin({"Commit": plan.commit, "Changes": [change], "RollbackTo": plan.number, "WithData": data})
         with recorder.applying():
             if restoring is not None:
+                again = f"pyswarm compose -p {project} rollback --data {plan.number}"
+                note(f"If this command is interrupted, the project may stay stopped until you run: {again}")
                 restore.run(client, restoring, stay_stopped=True)
             before = poll_snapshot(client, project)
             apply(client, lock, plan, with_data=data)
@@ -116,7 +118,7 @@ def _show(
             f"no backup was taken on leaving deployment {plan.number}: roll back without --data, and choose "
             f"another backup with 'pyswarm compose -p {project} restore --at TIME'"
         )
-    if with_data:
+    if with_data and not plan.replaced:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)
     if restoring is not None and restoring.running_id and waits:
         # It may be restoring other backups.
@@ -129,4 +131,7 @@ def _show(
     warn(None, [escaped(text) for text in plan.notes])
     if restoring is not None:
         restore.show(restoring)
+    elif with_data:
+        emit("An earlier attempt has restored the data, which now stays as it is.")
+        restore.show_replaced(project, plan.replaced)
     return plan, restoring

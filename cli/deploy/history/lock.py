@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
@@ -26,6 +26,8 @@ class Lock(NamedTuple):
 
     project: str
     token: str
+    #: Whether the project's last deployment was interrupted, or is incomplete.
+    is_half_done: bool = False
 
 
 def project_path(project: str, rest: str) -> str:
@@ -36,6 +38,16 @@ def project_path(project: str, rest: str) -> str:
 def is_unsupported(error: DaemonError) -> bool:
     """Whether the manager, or the leader, does not know the request."""
     return (error.status == 404 and not error.code) or error.code == FailedPrecondition.code
+
+
+def ask_project(client: Client, project: str, rest: str, **query: str) -> Any:
+    """Reads one of a project's endpoints."""
+    try:
+        return client.get(project_path(project, rest), **query)
+    except DaemonError as exc:
+        if exc.status == 404 and not exc.code:
+            raise CliError("this needs pyswarm 0.5, which 'pyswarm swarm upgrade' installs") from exc
+        raise
 
 
 def machine_name() -> str:
@@ -51,7 +63,7 @@ def project_lock(
     deployment begins."""
     path = project_path(project, "lock")
     query = {"token": new_id(), "command": command, "client": machine_name()}
-    if not _acquire(client, path, {**query, "store": str(int(not may_change_nothing))}):
+    if (granted := _acquire(client, path, {**query, "store": str(int(not may_change_nothing))})) is None:
         yield Lock(project, "")
         return
     ended = threading.Event()
@@ -59,7 +71,7 @@ def project_lock(
     renewal.start()
     releasing = Client(client.host, _REQUEST_TIMEOUT_S)
     try:
-        yield Lock(project, query["token"])
+        yield Lock(project, query["token"], granted.get("IsHalfDone", False))
         # After an error, its connection may be in the middle of a request, or to a host that is gone.
         releasing = client
     finally:
@@ -71,22 +83,24 @@ def project_lock(
             releasing.close()
 
 
-def _acquire(client: Client, path: str, query: dict[str, str]) -> bool:
-    def ask() -> str:
-        return str(client.request("POST", path, query)["Holder"])
+def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
+    """Returns the answer that grants it, or None if there are no locks."""
+
+    def ask() -> Any:
+        return client.request("POST", path, query)
 
     try:
-        holder, shown = ask(), ""
+        answer, shown = ask(), ""
     except DaemonError as exc:
         if is_unsupported(exc):
-            return False
+            return None
         raise
-    while holder:
+    while holder := answer["Holder"]:
         if holder != shown:
             note(f"Waiting for {holder}")
         time.sleep(_POLL_S)
-        holder, shown = asked_again(ask, lambda text: note(f"manager: {text}")), holder
-    return True
+        answer, shown = asked_again(ask, lambda text: note(f"manager: {text}")), holder
+    return answer
 
 
 def _renew(client: Client, path: str, query: dict[str, str], ended: threading.Event) -> None:

@@ -18,7 +18,9 @@ def describe(project: str, directory: Path, plan: Plan, renames: Sequence[Rename
     """The fields of a ``DeploymentNote``. They name what has changed, but have no values."""
     return {
         "Commit": _commit(directory),
-        "Changes": list(_changes(f"{project}_", plan, renames)),
+        "Changes": list(_changes(f"{project}_", plan, renames))
+        if not plan.is_empty
+        else ["completes the last one"],
         "DataChanges": list(_data_changes(plan)),
         "Renamed": [rename.old for rename in renames],
     }

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
+from pyswarm.cli.deploy.history.lock import Lock, ask_project, machine_name, project_path
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
 
@@ -21,7 +21,7 @@ def repeated(send: Callable[[], T]) -> T:
 
 def deployments(client: Client, project: str) -> list[Any]:
     """The project's history, the oldest first."""
-    return list(client.get(project_path(project, "deployments")))
+    return list(ask_project(client, project, "deployments"))
 
 
 class Recorder:
@@ -31,6 +31,11 @@ class Recorder:
         self._client = client
         self._lock = lock
         self._has_begun = False
+
+    @property
+    def follows_half_done(self) -> bool:
+        """Whether the history lacks the state of the project, even if there is nothing left to change."""
+        return self._lock.is_half_done
 
     def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
         """Comes before the first change. ``described`` has fields of ``DeploymentNote``."""

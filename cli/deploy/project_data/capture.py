@@ -2,9 +2,11 @@
 
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.plan import Plan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
 from pyswarm.cli.shared.errors import CliError, DaemonError
@@ -56,7 +58,7 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
         # A capture that went on would show the data of the new release, or a part of it.
         for operation_id in begun if reason else ():
             with suppress(DaemonError):
-                client.post(f"/pyswarm/operations/{operation_id}/cancel")
+                repeated(partial(client.post, f"/pyswarm/operations/{operation_id}/cancel"))
     if reason:
         _warn_not_made(reason, parts)
         return ()
@@ -70,7 +72,7 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
 def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
     """The operations, or else why the data was not captured."""
     while True:
-        found = [operation(client, operation_id) for operation_id in operation_ids]
+        found = [repeated(partial(operation, client, operation_id)) for operation_id in operation_ids]
         for each in found:
             if each["State"] not in ("running", "completed"):
                 return [], each["Error"] or "it was cancelled"

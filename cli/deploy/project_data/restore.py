@@ -78,6 +78,12 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
         backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
         body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
-    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    show_replaced(
+        plan.project, follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    )
+
+
+def show_replaced(project: str, time: str) -> None:
+    """Prints the way back to the data that a restore has replaced."""
     note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
-    note(f"  Bring it back: pyswarm compose -p {plan.project} restore --replaced {time}")
+    note(f"  Bring it back: pyswarm compose -p {project} restore --replaced {time}")

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common import features
-from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt, one_line
 from pyswarm.common.types.deployment import (
@@ -20,11 +20,14 @@ from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.storage.backups.records import BACKUP
+from pyswarm.manager.storage.operations.steps import unfinished
+from pyswarm.manager.storage.projects import restore
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.store.state.transaction import ChangeTooLarge
 from pyswarm.manager.tasks.deployments import records
-from pyswarm.manager.tasks.deployments.history import history_of, rollback_target
+from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, rollback_target
 from pyswarm.manager.tasks.deployments.snapshot import Snapshot, take_snapshot
 from pyswarm.manager.tasks.images.holders import holders, is_local
 from pyswarm.proto.control import calls
@@ -49,13 +52,19 @@ class ProjectHistory:
         """The project's deployments without their specs, the oldest first."""
         await self._raft.read_barrier()
         view, lock = callers_view(self._store.view), self._locks.held(request.name)
-        history = history_of(view, request.name)
+        if not (history := history_of(view, request.name)):
+            await self._store.require_readers(features.DEPLOYMENTS)
         return list_reply(_info(view, history, each, lock.token if lock else None) for each in history)
 
     @handles(calls.CREATE_DEPLOYMENT)
     async def begin(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
         """Adds a deployment that is about to change the project. Does nothing until all managers can store it."""
         await self._locks.require(request.name, request.token)
+        if (op := restore.running_for(self._store.view, request.name)) is not None:
+            # Its client has ended. The swap would undo what the deployment does to the data.
+            raise FailedPrecondition(
+                f"a restore of {request.name} is in progress: retry after 'pyswarm operation wait {op.id[:12]}'"
+            )
         if len(request.backups) > _MAX_BACKUPS:
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")
         if self._store.can_store(features.DEPLOYMENTS):
@@ -134,7 +143,7 @@ def _delete_unused_files(tx: Transaction, project: str) -> None:
 
 def _info(view: View, history: Sequence[Deployment], deployment: Deployment, token: str | None) -> DeploymentInfo:
     state = deployment.state.value
-    if deployment.state is DeploymentState.APPLYING and deployment.token != token:
+    if awaits_client(deployment) and deployment.token != token:
         state = "interrupted"
     elif deployment.state is DeploymentState.STARTING and deployment is not history[-1]:
         state = "replaced"
@@ -143,6 +152,9 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
     known = holders(view.nodes.values()).keys() | {spec.pyswarm.image_key for spec in in_use if spec is not None}
     local = filter(is_local, deployment.spec.services)
     backups = [b for b in view.backups.values() if b.original_id in deployment.backups and b.may_be_intact]
+    storing = (op.result.split() for op in unfinished(view) if op.spec.kind == BACKUP and not op.error)
+    are_usable = {backup.original_id for backup in backups}.union(*storing).issuperset(deployment.backups)
+    times = (backup.unchanged_at or backup.made_at for backup in backups if are_usable)
     return DeploymentInfo(
         number=deployment.number,
         created_at=deployment.created_at,
@@ -150,8 +162,8 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
         state=state,
         note=deployment.note,
         is_rollback_target=deployment is rollback_target(history),
-        backups=tuple(sorted({backup.original_id for backup in backups})),
-        backed_up_at=max((backup.unchanged_at or backup.made_at for backup in backups), default=None),
+        backups=tuple(sorted(deployment.backups)) if are_usable else (),
+        backed_up_at=max(times, default=None),
         missing_images=tuple(sorted({spec.image for spec in local if spec.pyswarm.image_key not in known})),
     )
 

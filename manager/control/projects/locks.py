@@ -19,6 +19,7 @@ from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -64,7 +65,7 @@ class ProjectLocks:
             return pb.LockProjectReply(holder=held.holder)
         who = " on ".join(filter(None, (callers_name(view), request.client)))
         await self._grant(request.name, request.token, f"'{request.command}' of {who}", store=request.store)
-        return pb.LockProjectReply()
+        return pb.LockProjectReply(is_half_done=any(map(is_half_done, history_of(view, request.name)[-1:])))
 
     @handles(calls.UNLOCK_PROJECT)
     async def unlock(self, request: pb.LockProjectRequest, _context: Context) -> pb.Empty:

@@ -8,6 +8,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import TypeVar
 
+from msgspec.structs import replace
+
+from pyswarm.common import features
 from pyswarm.common.docker.secret_versions import file_of, split_name
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import FailedPrecondition
@@ -25,8 +28,10 @@ from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
+from pyswarm.manager.storage.projects import restore
 from pyswarm.manager.store.leading.leadership import RaftLeadership
 from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.tasks.deployments.history import attempts, history_of
 from pyswarm.manager.tasks.deployments.rollback import plan_rollback, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
@@ -64,6 +69,7 @@ class ProjectRollback:
     async def plan(self, request: pb.RollbackRequest, _context: Context) -> pb.ObjectReply:
         """What a rollback would change. Raises what would stop it."""
         require_project(self._store.view, request.name)
+        await self._store.require_readers(features.DEPLOYMENTS)
         plan = await self._checked(request)
         builds = (step.wanted for step in plan.services if step.has_other_image and not step.wanted.mode.is_job)
         for image, key in sorted({(spec.image, spec.pyswarm.image_key) for spec in builds if is_local(spec)}):
@@ -72,7 +78,7 @@ class ProjectRollback:
                     f"no host that is up has the image {image} of deployment {plan.number}: "
                     "run 'pyswarm compose up' with its sources"
                 )
-        return object_reply(plan)
+        return object_reply(replace(plan, replaced=_restored_already(self._store.view, request.name, plan)))
 
     @handles(calls.ROLLBACK_PROJECT)
     async def roll_back(self, request: pb.RollbackRequest, context: Context) -> pb.WarningsReply:
@@ -131,6 +137,12 @@ class ProjectRollback:
         # A deployment that sends the same content as the last one would leave an update by hand in place.
         stack = project if makes_version(view, kind, file_of(found.id), project, content) else ""
         await self._files.update(kind, found.id, found.version.index, content, stack)
+
+
+def _restored_already(view: View, project: str, plan: RollbackPlan) -> str:
+    """A repeated rollback must not undo what was written since its first attempt has swapped the data."""
+    tried = [each for each in attempts(history_of(view, project)) if each.note.rollback_to == plan.number]
+    return restore.done_since(view, project, tried[0].created_at, plan.backups) if tried else ""
 
 
 def _in_the_way(plan: RollbackPlan) -> Iterable[str]:

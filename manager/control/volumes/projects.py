@@ -55,8 +55,11 @@ class ProjectDataControl:
             caller, volumes = _caller(tx.view, project), data.volumes_of(tx.view, project)
             # Such a user must not pause the containers of others.
             is_limited = caller is not None and bool(caller.stacks)
-            allowed = [each for each in volumes if not (is_limited and data.is_shared(tx.view, each, project))]
-            return backup.begin(tx, project, allowed, wanted)
+            shared = [each for each in volumes if is_limited and data.is_shared(tx.view, each, project)]
+            begun = backup.begin(tx, project, [each for each in volumes if each not in shared], wanted)
+            reason = "services of other stacks keep data in it too"
+            refused = (data.with_newest_backup(tx.view, each, reason) for each in shared)
+            return replace(begun, left_out=(*begun.left_out, *refused))
 
         return object_reply(await self._store.update(build, reason="project backup"))
 

@@ -5,7 +5,9 @@ A failure before the first swap starts the services on their data. A later one l
 may have been swapped and others not.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from datetime import datetime
+from itertools import takewhile
 
 import msgspec
 from msgspec.structs import replace
@@ -51,14 +53,53 @@ def begin(
     state = _State(stays_stopped=stays_stopped)
     # This name locks the project as a volume's ID does the volume.
     spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
+    failed = _failed_swaps(tx.view, project)
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for volume, source in sources:
+        if (earlier := next((e for e in failed if _has_got(volume, source, e, replaced)), None)) is not None:
+            # A second swap would put its replaced data back, or give the restored data that name.
+            text = f"{data.shown(tx.view, volume)} was swapped by an earlier attempt"
+            way_back = "" if replaced else f": 'compose restore --replaced {earlier.result}' brings its data back"
+            op = replace(op, warnings=(*op.warnings, text + way_back))
+            continue
         part = replacement.begin(tx, volume, source, replacement.node_for(tx.view, volume, None))
         tx.update(replace(part, spec=replace(part.spec, parent=op.id, labels=spec.labels)))
         part_ids.append(part.id)
     time = replaced or replacement.time_in_name(tx.now)
     tx.update(steps.advanced(op, _RESTORING, replace(state, part_ids=tuple(part_ids)), result=time))
     return tx.view.operations.find(op.id)
+
+
+def _ended(view: View, project: str) -> list[Operation]:
+    """The project's restores as far as operations are kept, the latest first."""
+    own = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, project))
+    return sorted((op for op in own if op.state.ended), key=lambda op: op.created_at, reverse=True)
+
+
+def _failed_swaps(view: View, project: str) -> list[Operation]:
+    """Those that have left the data half swapped, if no service has run on it since."""
+    stops = [service.stopped for service in data.services_of(view, project) if _lasts(service)]
+    failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended(view, project))
+    return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
+
+
+def _has_got(volume: Volume, source: Backup | Volume, op: Operation, replaced: str) -> bool:
+    last = volume.replacement
+    if last is None or not op.created_at <= last.at <= op.updated_at:
+        return False
+    if isinstance(source, Volume):
+        return not last.backup_id and op.result == replaced
+    return source.original_id == last.backup_id or source.started_at >= last.at
+
+
+def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
+    """The result of the project's last restore if that has begun ``since``, and has put these backups in place."""
+    for op in _ended(view, project)[:1]:
+        swaps = (volume.replacement for volume in data.volumes_of(view, project))
+        got = {each.backup_id for each in swaps if each is not None and each.at >= op.created_at}
+        if op.state is OperationState.COMPLETED and op.created_at >= since and got and got.issubset(backup_ids):
+            return op.result
+    return ""
 
 
 def running_for(view: View, project: str) -> Operation | None:
@@ -157,11 +198,12 @@ def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Opera
 
 
 def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Operation]) -> Operation:
-    op = replace(op, warnings=tuple(warning for part in parts for warning in part.warnings))
+    op = replace(op, warnings=(*op.warnings, *(warning for part in parts for warning in part.warnings)))
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))
     if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
-        remedy = "the services stay stopped: repeat the command, and then run 'pyswarm compose start'"
+        start = "" if state.stays_stopped else f", and then run 'pyswarm compose -p {op.spec.name} start'"
+        remedy = f"the services stay stopped: repeat the command{start}"
         return steps.aborted(op, f"{_error_of(failed[0])}; {remedy}")
     return steps.completed(op, op.result) if state.stays_stopped else steps.advanced(op, _STARTING, stops=())
 

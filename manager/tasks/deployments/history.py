@@ -1,6 +1,7 @@
 """Which deployments of a project stay, and what they hold on to. Pure."""
 
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentState
@@ -26,10 +27,32 @@ def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
     return next((each for each in reversed(history[:-1]) if each.state is DeploymentState.HEALTHY), None)
 
 
+def is_half_done(deployment: Deployment) -> bool:
+    """Whether its client has not made all changes."""
+    return deployment.state in (DeploymentState.APPLYING, DeploymentState.INCOMPLETE)
+
+
+def awaits_client(deployment: Deployment) -> bool:
+    """Whether its client is not done. That of a rollback still has to remove the services that were added since,
+    and a user who has interrupted it will repeat the command."""
+    is_rolling_back = deployment.state is DeploymentState.STARTING and bool(deployment.note.rollback_to)
+    return deployment.state is DeploymentState.APPLYING or (is_rolling_back and bool(deployment.token))
+
+
+def attempts(history: Sequence[Deployment]) -> list[Deployment]:
+    """The last deployments, as far as they are rollbacks to one number that have not succeeded."""
+
+    def is_attempt(each: Deployment) -> bool:
+        has_ended = each.state in (DeploymentState.STARTING, DeploymentState.HEALTHY) and not awaits_client(each)
+        return not has_ended and each.note.rollback_to == history[-1].note.rollback_to > 0
+
+    return list(takewhile(is_attempt, reversed(history)))[::-1]
+
+
 def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
     """Where a rollback without a number leads. One that has not succeeded is repeated: the last healthy deployment
     may be the very one that it was to undo."""
-    if history and history[-1].state not in (DeploymentState.STARTING, DeploymentState.HEALTHY):
+    if attempts(history):
         for each in history:
             if each.number == history[-1].note.rollback_to and each.state is DeploymentState.HEALTHY:
                 return each

@@ -6,7 +6,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.tasks.deployments.health import is_open, state_of
-from pyswarm.manager.tasks.deployments.history import histories
+from pyswarm.manager.tasks.deployments.history import awaits_client, histories
 
 INTERVAL_S = 3.0
 #: How long tasks must have run. That is longer than a client watches them, whose verdict is to come first.
@@ -31,7 +31,8 @@ class DeploymentLoop(StoreLoop):
 
     async def tick(self) -> None:
         if self._due_s is not None and self.clock.monotonic() >= self._due_s:
-            watched = [history[-1].id for history in histories(self.store.view) if is_open(history[-1])]
+            present = (history[-1] for history in histories(self.store.view))
+            watched = [each.id for each in present if is_open(each) and not awaits_client(each)]
             self._due_s = self.clock.monotonic() + INTERVAL_S if watched else None
             await self.store.update_each(watched, _judge, reason="health of deployments")
         if self._due_s is not None:

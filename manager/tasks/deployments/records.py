@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec, DeploymentState
 from pyswarm.manager.store.state import Transaction, View
 from pyswarm.manager.tasks.deployments.health import state_of
-from pyswarm.manager.tasks.deployments.history import expired, history_of
+from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
 from pyswarm.manager.tasks.deployments.snapshot import Snapshot, credentials_of, name_of
 
 #: How long the tasks of a deployment must have run when the next one begins.
@@ -31,9 +31,11 @@ def begin(tx: Transaction, now: Snapshot, new: Deployment, backups: Sequence[str
         history = history_of(tx.view, project)
     if history:
         left = history[-1]
-        state, files = state_of(tx.view, left, tx.now, _STABLE_S), _with_rotated(tx.view, left, now)
-        spec = replace(left.spec, files=files)
-        tx.update(replace(left, spec=spec, state=state, backups=tuple(backups) or left.backups))
+        is_repeated = left.note.rollback_to == new.note.rollback_to > 0
+        state = left.state if is_repeated else state_of(tx.view, left, tx.now, _STABLE_S)
+        stopped = tuple(name for name in left.spec.stopped if name in now.spec.stopped or not now.spec.services)
+        spec = replace(left.spec, files=_with_rotated(tx.view, left, now), stopped=stopped)
+        tx.update(replace(left, spec=spec, state=state, backups=tuple(backups)))
     _delete(tx, (each for each in expired(history) if each.number != new.note.rollback_to))
     tx.create(_numbered(replace(new, spec=DeploymentSpec(name=project)), history[-1].number + 1 if history else 1))
 
@@ -41,13 +43,20 @@ def begin(tx: Transaction, now: Snapshot, new: Deployment, backups: Sequence[str
 def record(tx: Transaction, now: Snapshot, state: DeploymentState) -> None:
     """Gives the present deployment its specs. If it has changed nothing but tasks, the one before it goes on."""
     *earlier, present = history_of(tx.view, now.spec.name)
-    is_same = not now.spec.services or any(each.spec == now.spec for each in earlier[-1:])
+    # An 'up' must not complete a rollback that has changed nothing.
+    others = (
+        e for e in earlier[-1:] if e not in attempts(earlier) or e.note.rollback_to == present.note.rollback_to
+    )
+    is_same = not now.spec.services or any(each.spec == now.spec for each in others)
     if not is_same or present.note.data_changes or present.note.with_data:
         tx.update(replace(present, spec=now.spec, state=state))
     else:
         tx.delete(present)
-        if earlier and earlier[-1].state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING:
-            tx.update(replace(earlier[-1], state=state))
+        for each in earlier[-1:]:
+            is_new_try = each.state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING
+            # It was not left after all.
+            going_on = replace(each, backups=())
+            tx.update(replace(going_on, state=state, token=present.token) if is_new_try else going_on)
     _delete(tx, expired(history_of(tx.view, now.spec.name)))
 
 
@@ -56,7 +65,7 @@ def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
     before the deployment counts as healthy."""
     for present in history_of(tx.view, project)[-1:]:
         if is_up:
-            tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0)))
+            tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0), token=""))
         elif present.state is DeploymentState.STARTING:
             tx.update(replace(present, state=DeploymentState.FAILED))
 

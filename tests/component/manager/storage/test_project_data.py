@@ -12,11 +12,15 @@ from support.simulated import jobs
 from support.simulated.host import Data, Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.project_data import capture
+from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations.steps import unfinished
+from pyswarm.manager.tasks.deployments.history import history_of
 
 NAMES = ("app_data", "app_wal", "app_files")
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}
@@ -145,9 +149,22 @@ def test_a_failed_swap_leaves_the_project_stopped_until_it_is_repeated(world: Wo
         outcome = world.pyswarm("compose", "restore", "--force")
     world.wait(10)
     assert (outcome.is_ok, found(world), running(world)) == (False, {(1,), (2,)}, set())
-    ok(world, "compose", "restore", "--force")
-    ok(world, "compose", "start")
-    assert (found(world), len(running(world))) == ({(1,)}, 3)
+    output = ok(world, "compose", "restore", "--force")
+    ok(world, *re.findall(r"then run 'pyswarm ([^']*)'", outcome.output)[0].split())
+    assert (found(world), len(running(world)), "stopped as before" in output) == ({(1,)}, 3, True)
+    for time in set(re.findall(r"--replaced ([-0-9]+)", output)):
+        ok(world, "compose", "restore", "--force", "--replaced", time)
+    assert found(world) == {(2,)}
+
+
+def test_a_repeated_return_to_the_replaced_data_swaps_no_volume_twice(world: World) -> None:
+    backed_up(world)
+    (command,) = re.findall(r"Bring it back: pyswarm (.*)", ok(world, "compose", "restore", "--force"))
+    with failing("replacement_swap", "app_wal"):
+        assert not world.pyswarm(*command.split(), "--force").is_ok
+    world.wait(10)
+    ok(world, *command.split(), "--force")
+    assert found(world) == {(2,)}
 
 
 def failing(job: str, name: str) -> Any:
@@ -181,6 +198,10 @@ def test_data_that_another_service_uses_is_not_restored(world: World) -> None:
     (command,) = re.findall(r"'pyswarm (volume restore [^']*)'", output)
     ok(world, *command.split())
     assert found(world) == {(1,)}
+    limited = mock.Mock(stacks=("app",))
+    with mock.patch("pyswarm.manager.control.volumes.projects.require_caller", return_value=limited):
+        outcome = world.pyswarm("compose", "backup")
+    assert (outcome.is_ok, "other stacks keep data in it too" in outcome.output) == (False, True)
 
 
 def test_up_backs_up_before_an_image_changes(world: World) -> None:
@@ -241,4 +262,136 @@ def test_backups_outside_the_history_expire(world: World) -> None:
         write(world, number)
         up(world, image=f"web:{number}")
     world.wait(400)
-    assert {stored(world, each) for each in backups(world)} <= {(number,) for number in range(7, 12)}
+    # The history has the deployments 7 to 11, and the last one was not left yet.
+    assert sorted(stored(world, each) for each in backups(world)) == sorted(
+        [(8,), (9,), (10,), (11,)] * len(NAMES)
+    )
+    assert [len(each.backups) for each in history(world)] == [3, 3, 3, 3, 0]
+
+
+def history(world: World) -> list[Deployment]:
+    return history_of(world.store.view, "app")
+
+
+def image_of_web(world: World) -> str:
+    return world.store.view.services.find("app_web").spec.image
+
+
+def released(world: World) -> None:
+    """web:1 was left with 1 in the volumes, and web:2 is healthy with 2."""
+    up(world)
+    world.wait(20)
+    write(world, 1)
+    up(world, image="web:2")
+    world.wait(20)
+    write(world, 2)
+
+
+def interrupted(world: World, function: str, *argv: str) -> None:
+    """The client ends where it would call the function."""
+    with mock.patch(f"pyswarm.cli.{function}", side_effect=SystemExit(137)):
+        assert not world.pyswarm(*argv).is_ok
+
+
+@pytest.mark.parametrize("pause_s", [0, 60])
+@pytest.mark.parametrize(
+    "function",
+    [
+        "deploy.project_data.restore.run",
+        "deploy.project_data.restore.follow",
+        "deploy.history.rollback.apply",
+        "deploy.history.rollback.start_services",
+        "deploy.waiting.watch.wait_until_up",
+    ],
+)
+def test_an_interrupted_rollback_of_the_data_goes_on_when_it_is_repeated(
+    world: World, function: str, pause_s: int
+) -> None:
+    released(world)
+    argv = ("compose", "rollback", "--data", "--force")
+    for _ in range(1 if function.endswith("follow") else 2):
+        interrupted(world, function, *argv)
+        world.wait(pause_s)
+    output = ok(world, *argv)
+    assert (image_of_web(world), found(world), len(running(world))) == ("web:1", {(1,)}, 3)
+    assert history(world)[-1].state is DeploymentState.HEALTHY
+    ok(world, *re.findall(r"Bring it back: pyswarm (.*)", output)[-1].split(), "--force")
+    assert found(world) == {(2,)}
+
+
+def test_a_rollback_that_was_interrupted_in_its_wait_is_not_undone_by_the_next(world: World) -> None:
+    released(world)
+    interrupted(world, "deploy.waiting.watch.wait_until_up", "compose", "rollback")
+    world.wait(60)
+    assert "interrupted" in ok(world, "compose", "history")
+    for expected in ("web:1", "web:2"):
+        ok(world, "compose", "rollback")
+        assert image_of_web(world) == expected
+
+
+def test_no_deployment_begins_while_the_managers_restore(world: World) -> None:
+    released(world)
+    interrupted(world, "deploy.project_data.restore.follow", "compose", "restore", "--force")
+    outcome = world.pyswarm("compose", "rollback")
+    assert (outcome.is_ok, image_of_web(world)) == (False, "web:2")
+    ok(world, *re.findall(r"after 'pyswarm ([^']*)'", outcome.output)[0].split())
+    ok(world, "compose", "rollback")
+
+
+def test_a_backup_from_before_a_restart_is_not_taken_for_that_of_a_later_deployment(world: World) -> None:
+    up(world)
+    world.wait(20)
+    write(world, 1)
+    ok(world, "compose", "down")
+    up(world)
+    assert [each.backups for each in history(world)] == [()]
+    write(world, 2)
+    up(world, "--no-backup", image="web:2")
+    assert "no backup was taken" in world.pyswarm("compose", "rollback", "--data", "--force").output
+
+
+def test_a_service_that_was_started_after_its_deployment_runs_after_a_rollback(world: World) -> None:
+    up(world)
+    ok(world, "compose", "stop", "files")
+    up(world, "web", environment={"A": "1"})
+    ok(world, "compose", "start")
+    world.wait(20)
+    write(world, 1)
+    up(world, image="web:2")
+    ok(world, "compose", "rollback", "--data", "--force")
+    assert len(running(world)) == 3
+
+
+def test_an_up_with_nothing_left_to_do_records_the_interrupted_one(world: World) -> None:
+    released(world)
+    with mock.patch.object(Recorder, "_finish"):
+        up(world, image="web:3")
+    for image in ("web:3", "web:3", "web:4"):
+        up(world, image=image)
+        world.wait(20)
+    assert history(world)[-1].number == 5
+    ok(world, "compose", "rollback")
+    assert image_of_web(world) == "web:3"
+
+
+def test_the_wait_for_the_capture_outlasts_an_election(world: World) -> None:
+    up(world)
+    write(world, 1)
+    errors, operation = [DaemonError(503, "no leader")], capture.operation
+
+    def answer(*args: Any) -> Any:
+        if errors:
+            raise errors.pop()
+        return operation(*args)
+
+    with mock.patch.object(capture, "operation", answer):
+        up(world, image="web:2")
+    assert len(history(world)[0].backups) == len(NAMES)
+
+
+def test_the_history_names_a_backup_only_if_all_its_parts_exist(world: World) -> None:
+    released(world)
+    first, second, _ = history(world)[0].backups
+    assert second in ok(world, "compose", "history", "--no-trunc")
+    ok(world, "backup", "rm", first)
+    assert second not in ok(world, "compose", "history", "--no-trunc")
