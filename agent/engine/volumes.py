@@ -33,15 +33,16 @@ class EngineVolumes:
         found = [_info(shown, used) for shown in answer.get("Volumes") or ()]
         return [volume for volume in found if not name or volume.name == name]
 
-    async def _users(self) -> dict[str, list[str]]:
-        """Name of a volume -> ids of the containers that mount it, running or not."""
+    async def _users(self) -> dict[str, dict[str, bool]]:
+        """Name of a volume -> id of each container that mounts it -> whether that runs."""
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list(all=True)
-        used: dict[str, list[str]] = {}
+        used: dict[str, dict[str, bool]] = {}
         for container in containers:
             for mount in container["Mounts"] or ():
                 if mount.get("Type") == "volume":
-                    used.setdefault(str(mount.get("Name", "")), []).append(container.id)
+                    runs = container["State"] in ("running", "paused", "restarting")
+                    used.setdefault(str(mount.get("Name", "")), {})[container.id] = runs
         return used
 
     async def path_users(self) -> Sequence[PathUser]:
@@ -95,7 +96,7 @@ class EngineVolumes:
         return sizes
 
 
-def _info(shown: Mapping[str, Any], used: Mapping[str, Sequence[str]]) -> VolumeInfo:
+def _info(shown: Mapping[str, Any], used: Mapping[str, Mapping[str, bool]]) -> VolumeInfo:
     name = str(shown.get("Name", ""))
     return VolumeInfo(
         name=name,
@@ -106,4 +107,5 @@ def _info(shown: Mapping[str, Any], used: Mapping[str, Sequence[str]]) -> Volume
         labels=dict(shown.get("Labels") or {}),
         options=dict(shown.get("Options") or {}),
         used_by=tuple(used.get(name, ())),
+        has_running_user=any(used.get(name, {}).values()),
     )

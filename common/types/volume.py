@@ -257,6 +257,8 @@ class VolumeInfo(Object, frozen=True):
     options: dict[str, str] = {}
     #: The ids of the containers on that host that use it.
     used_by: tuple[str, ...] = ()
+    #: Whether one of them runs. Nodes of release 0.4 do not say.
+    has_running_user: bool = False
     claims: tuple[VolumeClaim, ...] = ()
     #: The bytes that pruning the volume freed; 0 if the engine does not report them.
     size_bytes: int = 0

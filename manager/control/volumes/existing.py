@@ -87,10 +87,10 @@ async def record_existing(
 
 
 def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: str) -> None:
-    """Raises FailedPrecondition if the service would be led to data that Docker Compose still has containers on.
+    """Raises FailedPrecondition if the service would be led to data that Docker Compose still runs containers on.
     No task has used a volume without a record. ``compose up`` has asked the hosts itself."""
     stack = spec.labels[STACK_LABEL]
-    is_composes = info.used_by and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
+    is_composes = info.has_running_user and info.labels.get(COMPOSE_PROJECT_LABEL) == stack
     if is_composes and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
         raise FailedPrecondition(
             f"containers on {hostname} use Docker Compose's volume {info.name}: use "

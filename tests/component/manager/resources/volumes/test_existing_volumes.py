@@ -54,12 +54,13 @@ async def test_each_service_of_a_stack_prefers_that_host() -> None:
 async def test_a_stack_is_not_led_to_a_volume_that_docker_compose_still_uses() -> None:
     async with running(2) as (cluster, hosts):
         labels = {"com.docker.compose.project": "shop"}
-        hosts[1].has("shop_data", labels=labels, used_by=("old",))
+        hosts[1].has("shop_data", labels=labels, used_by=("old",), has_running_user=True)
         with pytest.raises(FailedPrecondition, match="containers on h2 use Docker Compose's volume shop_data"):
             await hosts_of(cluster, spec("shop_db", STACK))
-        hosts[1].has("shop_data", labels=labels)
+        # As after "docker compose stop", which was enough for release 0.4.
+        hosts[1].has("shop_data", labels=labels, used_by=("old",))
         assert await hosts_of(cluster, spec("shop_db", STACK)) == ([], ["h2"])
-        hosts[1].has("shop_data", labels=labels, used_by=("task",))
+        hosts[1].has("shop_data", labels=labels, used_by=("task",), has_running_user=True)
         assert await hosts_of(cluster, spec("shop_dump", STACK)) == ([], ["h2"])
 
 
