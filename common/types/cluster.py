@@ -23,7 +23,7 @@ _ALLOWED_AT_FIRST = (
 )
 #: What a new swarm allows by default: whatever services of Docker's swarms can do.
 ALLOWED_AT_INIT = tuple(sorted((*_ALLOWED_AT_FIRST, "network-host", "security-opt")))
-#: The permissions that a policy can grant; ``common.policy`` says which options need them.
+#: The permissions that a policy can grant; ``manager.access.policy`` says which options need them.
 PERMISSIONS = tuple(sorted({*ALLOWED_AT_INIT, "device", *(o.permission for o in PLAIN_OPTIONS if o.permission)}))
 
 

@@ -18,8 +18,8 @@ def _has_new_permissions(allowed: tuple[str, ...]) -> bool:
 
 class User(Object, frozen=True):
     """``stacks`` limit what a user sees and changes; without any it is everything. ``allowed`` are the permissions
-    (``common.policy``) that an operator's services may need. ``certificate`` is the fingerprint of the only valid
-    one."""
+    (``manager.access.policy``) that an operator's services may need. ``certificate`` is the fingerprint of the
+    only valid one."""
 
     name: str
     role: str = ROLES[0]

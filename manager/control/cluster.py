@@ -4,7 +4,6 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.nat import public_addr
 from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.unlock_key import new_unlock_key
 from pyswarm.common.types import Cluster, ClusterSpec, JoinTokens, Network, NetworkTransport
@@ -16,6 +15,7 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.size import check_log_driver, check_policy_size
 from pyswarm.manager.control.validate.thread import run_check
+from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import require_support

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from pyswarm.common import features
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
-from pyswarm.common.nat import public_addr, require_reachable
 from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import (
@@ -27,6 +26,7 @@ from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate import specs
+from pyswarm.manager.nodes.nat import public_addr, require_reachable
 from pyswarm.manager.resources.volumes import forget_node
 from pyswarm.manager.resources.volumes.losses import last_copies_on, remedies_of_node, slots_of_node
 from pyswarm.manager.resources.volumes.stranded import down_since

@@ -1,1 +1,1 @@
-"""What the leader asks of nodes outside their sessions: queries, byte streams, their engines and logs."""
+"""Nodes outside their sessions: queries, byte streams, their engines and logs, and which are behind NAT."""

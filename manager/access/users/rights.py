@@ -7,8 +7,8 @@ from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
-from pyswarm.common.policy import WORDS, permissions_of
 from pyswarm.common.types import Config, Domain, Endpoint, Network, Secret, Service, ServiceSpec, TaskSpec, User
+from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.access.users.allowance import needs_more_space, require_allowance
 from pyswarm.manager.access.users.isolation import is_named_for_stack
 from pyswarm.manager.access.users.patterns import reads_labels

@@ -17,7 +17,6 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.ids import id_of
-from pyswarm.common.nat import require_reachable, translated_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.http_runner import HttpRunner
 from pyswarm.common.runtime.log import get_logger
@@ -55,6 +54,7 @@ from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.cluster.membership.formats import require_reader
 from pyswarm.manager.cluster.membership.join_listener import HTTP_LIMITS, JoinListener
+from pyswarm.manager.nodes.nat import require_reachable, translated_addr
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index

@@ -8,7 +8,6 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
-from pyswarm.common.nat import public_addr
 from pyswarm.common.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
@@ -24,6 +23,7 @@ from pyswarm.common.types import (
     Volume,
 )
 from pyswarm.common.types.task import SHORT_ID_CHARS
+from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.replicated_ports import replicated
 from pyswarm.manager.resources.domains.protection import has_name_among
 from pyswarm.overlay.etcd.model import (

@@ -7,7 +7,6 @@ import re
 
 import msgspec
 
-from pyswarm.common import policy
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
@@ -31,6 +30,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.base import docker_name
 from pyswarm.common.volume_settings import parse_interval
+from pyswarm.manager.access import policy
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.domains import check_domains
 from pyswarm.manager.control.validate.host import check_host_options, check_networks

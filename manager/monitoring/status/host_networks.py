@@ -3,12 +3,12 @@ tracking table, and an address that two machines have. Pure."""
 
 from collections.abc import Iterator, Mapping
 
-from pyswarm.common.nat import public_addr
 from pyswarm.common.types import Node, NodeState
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.monitoring.status.wording import command, node_name
+from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.store.state import View
 
 

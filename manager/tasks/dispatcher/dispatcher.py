@@ -17,7 +17,6 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from pyswarm.common import features
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import tcp_probe
@@ -32,6 +31,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.rotation import roots_for
+from pyswarm.manager.nodes.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader

@@ -5,10 +5,10 @@ from ipaddress import AddressValueError, IPv4Address
 
 from pyswarm.common import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.nat import public_addr
 from pyswarm.common.node_formats import require_format
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
+from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.store.state import View
 
 

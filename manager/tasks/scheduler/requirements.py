@@ -13,12 +13,12 @@ from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.engine_support import EngineNeeds, needs_of
 from pyswarm.common.node_formats import format_for
-from pyswarm.common.policy import permissions_of
 from pyswarm.common.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
+from pyswarm.manager.access.policy import permissions_of
 from pyswarm.manager.resources.volumes.mounts import shares_in
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()

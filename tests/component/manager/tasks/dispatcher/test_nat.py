@@ -7,12 +7,12 @@ from support import bare_agent
 from support.bare_agent import BareAgent, node
 from support.managers import TestCluster
 
-from pyswarm.common import nat
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.formats import format_of
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import NodeDescription, NodeRole
 from pyswarm.manager.cluster.overlaymap.entries import node_entry
+from pyswarm.manager.nodes import nat
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 cluster, agent = bare_agent.long_timeout, bare_agent.agent

@@ -7,10 +7,10 @@ import pytest
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.nat import with_public_addr
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import HostRoute, ManagerStatus, Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.manager.cluster.membership.rescue import RESTORED_GRACE_S
+from pyswarm.manager.nodes.nat import with_public_addr
 from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, HUNG_UP_MESSAGE, Liveness
 from pyswarm.manager.tasks.dispatcher.session import AgentSession
 from pyswarm.manager.tasks.dispatcher.silence import SilenceWatch, probed_host

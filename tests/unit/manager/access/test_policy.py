@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from pyswarm.common.policy import WORDS, permissions_of
 from pyswarm.common.types import PERMISSIONS, Policy, TaskSpec
 from pyswarm.common.types.cluster import ALLOWED_AT_INIT
+from pyswarm.manager.access.policy import WORDS, permissions_of
 
 
 def volume(driver: str = "local", **options: str) -> dict[str, Any]:
