@@ -50,12 +50,12 @@ from pyswarm.agent.volumes.replication.jobs import Replicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.agent.volumes.sync.jobs import SyncJobs
 from pyswarm.common.backupstores.disk import DiskStore
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NodeConflict, PyswarmError, Unavailable
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.host_report import collect_report
-from pyswarm.common.node_control import AttachOptions, ContainerAttachment
-from pyswarm.common.node_formats import with_format
-from pyswarm.common.public_addrs import with_public_addrs
+from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
+from pyswarm.common.nodes.host_report import collect_report
+from pyswarm.common.nodes.public_addrs import with_public_addrs
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -4,7 +4,7 @@ import ipaddress
 from collections.abc import Sequence
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.host_addresses import HostAddress, candidates
+from pyswarm.common.network.host_addresses import HostAddress, candidates
 from pyswarm.common.system.interfaces import links
 from pyswarm.common.text import is_number
 

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import one_line
-from pyswarm.common.text_files import text_of
 
 #: What the parser says of the two most common mistakes, and what it means.
 _MEANT = {

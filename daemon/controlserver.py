@@ -7,7 +7,7 @@ from typing import Any
 import grpc.aio
 import msgspec
 
-from pyswarm.common.node_control import AttachOptions, InitOptions, JoinOptions, NodeControl
+from pyswarm.common.nodes.control import AttachOptions, InitOptions, JoinOptions, NodeControl
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import ClusterSpec, ImageFilter
 from pyswarm.proto.errors import errors_to_caller
@@ -15,7 +15,7 @@ from pyswarm.proto.v1 import node_pb2, node_pb2_grpc
 
 
 class NodeControlServicer(node_pb2_grpc.NodeControlServicer):
-    """Translates between the messages of ``node.proto`` and the options of ``common.node_control``.
+    """Translates between the messages of ``node.proto`` and the options of ``common.nodes.control``.
 
     ``changes`` runs what changes the membership: gRPC cancels a call when its caller is gone, and a gateway that
     ends must not leave a node that has half joined.

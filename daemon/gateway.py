@@ -11,7 +11,7 @@ from contextlib import suppress
 from http import HTTPStatus
 
 from pyswarm.common.docker.raw_errors import raw_error
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child

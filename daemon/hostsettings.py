@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S
-from pyswarm.common.node_control import InitOptions, JoinOptions
+from pyswarm.common.nodes.control import InitOptions, JoinOptions
 
 #: Stock clients send their defaults whether or not anybody gave them.
 DOCKERS_SUBNET_SIZE = 24

@@ -15,7 +15,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from pyswarm.common.runtime.http_runner import HttpLimits, HttpRunner
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 from pyswarm.daemon.addresses import endpoint_of
 
 log = get_logger("metrics")

@@ -17,10 +17,10 @@ import msgspec
 
 from pyswarm.agent.host.engine_monitor import ENGINE_TIMEOUT_S
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.public_addrs import MAX_PUBLIC_ADDRS, parse_public_addr
-from pyswarm.common.sizes import parse_size
+from pyswarm.common.nodes.public_addrs import MAX_PUBLIC_ADDRS, parse_public_addr
 from pyswarm.common.system.listener import DOCKER_GROUP
 from pyswarm.common.text import excerpt, is_number
+from pyswarm.common.values.sizes import parse_size
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.configfile import ConfigFile, read_config

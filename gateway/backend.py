@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import ERROR_HEADER, InvalidArgument, PyswarmError
-from pyswarm.common.node_control import NodeControl, NodeInfo
+from pyswarm.common.nodes.control import NodeControl, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.text import is_number

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 
 from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, SwarmLocked, Unavailable
-from pyswarm.common.node_control import NodeControl, NodeInfo
+from pyswarm.common.nodes.control import NodeControl, NodeInfo
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.proto.control.client import ControlClient
 

@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import TLSIdentity

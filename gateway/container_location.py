@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import ContainerStatus, Task
 from pyswarm.gateway.backend import Backend
 from pyswarm.proto.control.client import ControlClient

@@ -7,7 +7,7 @@ import grpc.aio
 import msgspec
 
 from pyswarm.common.errors import PyswarmError, Unavailable
-from pyswarm.common.node_control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.types import NetworkMap
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.proto.errors import answered, error_from_rpc

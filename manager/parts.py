@@ -5,7 +5,7 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common.backup_file import encode_backup
+from pyswarm.common.backups.swarm_file import encode_backup
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.manager.ca.replacement import RootReplacement

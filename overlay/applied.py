@@ -7,7 +7,7 @@ two counts.
 
 from collections.abc import Callable
 
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.overlay.etcd.model import Synced
 
 _NOTHING = Synced((0, 0))

@@ -5,7 +5,7 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
-from pyswarm.common.host_addresses import PRIVATE_NETWORKS
+from pyswarm.common.network.host_addresses import PRIVATE_NETWORKS
 from pyswarm.common.types import HostRoute
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import rtnetlink

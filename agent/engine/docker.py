@@ -60,8 +60,8 @@ from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL
-from pyswarm.common.engine_support import unsupported_message, with_lacking
 from pyswarm.common.errors import NotFound, Unavailable
+from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
 from pyswarm.overlay.api import EngineView, LocalNetwork
 

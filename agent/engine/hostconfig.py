@@ -3,10 +3,10 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.types import ContainerSpec, ResourceRequirements, TaskSpec
 from pyswarm.common.types.container import DeviceRate, HostOptions, Privileges, SELinuxContext
 from pyswarm.common.types.node import GenericResource
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 #: Docker's own client turns this option into empty lists of paths; the engine does not know it.
 _OPEN_PATHS = "systempaths=unconfined"
@@ -80,7 +80,7 @@ def _label_options(given: SELinuxContext) -> list[str]:
 
 
 def plain_options(spec: TaskSpec) -> dict[str, Any]:
-    """The options of ``common.plain_options`` that are set."""
+    """The options of ``common.values.plain_options`` that are set."""
     values = {option.engine_field: option.value_in(spec) for option in PLAIN_OPTIONS if option.engine_field}
     return {field: value for field, value in values.items() if value}
 

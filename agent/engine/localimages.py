@@ -40,12 +40,12 @@ from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import ImageContent, content_shown
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.errors import InvalidArgument, PyswarmError
-from pyswarm.common.moments import parse_moment
 from pyswarm.common.runtime.limited_client_response import MAX_ERROR_BYTES
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned
+from pyswarm.common.values.moments import parse_moment
 
 log = get_logger("engine")
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from pyswarm.agent.engine.api import FileMount
 from pyswarm.common.docker.labels import VOLUME_LABEL
-from pyswarm.common.engine_support import PLAIN_TMPFS_OPTION
+from pyswarm.common.nodes.engine_support import PLAIN_TMPFS_OPTION
 from pyswarm.common.types.container import BindOptions, Mount, TmpfsOptions, VolumeOptions
 
 

@@ -17,11 +17,11 @@ from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.durations import go_duration
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import abridged, one_line
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.values.durations import go_duration
+from pyswarm.common.volumes.names import is_path
 
 _MAX_ERROR_CHARS = 200
 

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from pyswarm.common.engine_support import NOT_WITH_USERNS
+from pyswarm.common.nodes.engine_support import NOT_WITH_USERNS
 
 CGROUPS = Path("/sys/fs/cgroup")
 

@@ -2,7 +2,7 @@
 
 from pyswarm.agent.engine.endpoints import MAC_API
 from pyswarm.agent.engine.errors import EngineError
-from pyswarm.common.engine_support import Api, needs_of, too_old
+from pyswarm.common.nodes.engine_support import Api, needs_of, too_old
 from pyswarm.common.types import Task
 
 #: Every engine in use supports it. A newer version is only used for something that needs it.

@@ -9,12 +9,12 @@ import msgspec
 
 from pyswarm.agent.engine.support import cpuset_cpus
 from pyswarm.agent.host.listening import ListeningPorts
-from pyswarm.common.drbd_module import find_drbd
-from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
-from pyswarm.common.engine_support import with_cpuset
+from pyswarm.common.drbd.kernel_module import find_drbd
+from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.host_addresses import public_candidates
-from pyswarm.common.reboots import REBOOT_REQUIRED_FILE, with_reboot_required
+from pyswarm.common.network.host_addresses import public_candidates
+from pyswarm.common.nodes.engine_support import with_cpuset
+from pyswarm.common.nodes.reboots import REBOOT_REQUIRED_FILE, with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -16,8 +16,8 @@ import msgspec
 
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.replication_network import REPLICATION_SUBNET
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.domain_status import Listener
 from pyswarm.common.types.node import MAX_LISTENING

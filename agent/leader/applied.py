@@ -2,7 +2,7 @@
 
 import asyncio
 
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 
 
 class AppliedFence:

@@ -30,7 +30,7 @@ from pyswarm.common.errors import (
     PyswarmError,
     Unavailable,
 )
-from pyswarm.common.node_control import AttachOptions
+from pyswarm.common.nodes.control import AttachOptions
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock

@@ -8,11 +8,11 @@ from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError,
 from pyswarm.agent.network.dataplane import DataPlane, local
 from pyswarm.agent.network.overlay_clients import ClientInfo, OverlayClients
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.published_ports import restricted_host_ports
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import HostRoute, Network, Task, TaskNetwork
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 

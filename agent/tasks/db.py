@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.disk_error import disk_error
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -10,9 +10,9 @@ from enum import StrEnum
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ContainerStatus, TaskState, TaskStatus
+from pyswarm.common.values.sizes import human_bytes
 
 _MESSAGES = {
     TaskState.ACCEPTED: "accepted",

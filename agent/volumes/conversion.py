@@ -13,10 +13,10 @@ from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.system.programs import ISOLATED, ProgramFailed, require_program, run_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.conversion import VolumeConversion
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.proto import jobs as actions
 
 _RSYNC_OPTIONS = ("-aHAXS", "--numeric-ids", "--delete", "--quiet")

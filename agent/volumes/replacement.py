@@ -23,8 +23,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import exchange_durably, rename_durably
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.replacement import FormerData, Swap
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.proto import jobs as actions
 
 log = get_logger("volumes")

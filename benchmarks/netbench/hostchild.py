@@ -19,7 +19,7 @@ from support.overlay_child import no_engine
 from support.overlay_net import NETWORK
 
 from netbench.generated import generated
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.overlay.api import LocalNetwork, Overlay

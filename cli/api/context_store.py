@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint, KnownSwarm, Manager, TlsFiles, docker_directory
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, read_file
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.+-]+")
 _TLS_NAMES = ("ca.pem", "cert.pem", "key.pem")

@@ -22,7 +22,7 @@ _MOMENT = "a time (2013-01-02T13:23:37Z) or relative to now (42m)"
 
 
 def _moment(text: str) -> str:
-    from pyswarm.common.moments import parse_moment
+    from pyswarm.common.values.moments import parse_moment
 
     return parse_moment(text, time.time())
 

@@ -13,7 +13,7 @@ from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import emit, list_rows
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.docker.image import HUB
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 _COLUMNS = {"Registry": "REGISTRY", "Username": "USERNAME", "UpdatedAt": "LAST LOGIN"}
 

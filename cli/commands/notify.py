@@ -15,7 +15,7 @@ from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_duration, parse_time
 from pyswarm.cli.specs.release import is_before
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
 
 T = TypeVar("T")

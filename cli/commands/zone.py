@@ -49,7 +49,7 @@ zone = LazyGroup(
 def add(client: Client, name: str, provider: str, secret: str, server: str) -> None:
     """Have the swarm keep an A record of each healthy host for all its domains in a zone. Adding a zone again
     changes its settings."""
-    from pyswarm.common.domains import parse_name  # the stored types make each command start slower
+    from pyswarm.common.domains.labels import parse_name  # the stored types make each command start slower
 
     require_release(client, _FIRST_RELEASE, "keep no DNS records")
     client.post(_PATH, {"Name": name, "Provider": provider, "Secret": secret, "Server": server})

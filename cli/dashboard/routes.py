@@ -12,7 +12,7 @@ from pyswarm.cli.dashboard import actions, logs, rolling_update, shell
 from pyswarm.cli.dashboard.changes import EVENT_FILTERS
 from pyswarm.cli.dashboard.request import Request, Route
 from pyswarm.cli.shared.errors import DaemonError, UsageError
-from pyswarm.common.moments import parse_moment
+from pyswarm.common.values.moments import parse_moment
 
 #: Passed to the swarm's API with their query, and without a body. None returns tokens, keys or secrets.
 PASSED_ON = (

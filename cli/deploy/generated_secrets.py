@@ -24,7 +24,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.common.docker.recorded_paths import is_within, normalized
 from pyswarm.common.text import escaped
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 
 _KEY = "x-pyswarm-generate"
 _PLACEHOLDER = "{password}"

@@ -14,10 +14,10 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.stack.deployment import Steps
 from pyswarm.cli.specs.domains import labels_in
 from pyswarm.cli.specs.release import is_before
-from pyswarm.common.domain_protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
-from pyswarm.common.domains import read_labels
+from pyswarm.common.domains.labels import read_labels
+from pyswarm.common.domains.protection import Site, closed_warnings, dropped_labels, exposed_paths, paths_to_close
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.published_ports import opened_ports
+from pyswarm.common.services.published_ports import opened_ports
 from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
 if TYPE_CHECKING:

@@ -41,7 +41,7 @@ from pyswarm.cli.shared.units import parse_uint
 from pyswarm.cli.specs.backups import CREATED_WITH_S, backup_option, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import ACME_ADVICE, given_https, https_of, https_options
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.https_settings import check_https
+from pyswarm.common.security.https_settings import check_https
 from pyswarm.common.types import HttpsSettings
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from pyswarm.cli.shared.input_files import with_line_feeds
-from pyswarm.common.host_addresses import HostAddress, candidates, is_local
-from pyswarm.common.text_files import text_of
+from pyswarm.common.network.host_addresses import HostAddress, candidates, is_local
+from pyswarm.common.system.text_files import text_of
 
 CONFIG_FILE = "/etc/pyswarm/pyswarmd.toml"
 METRICS_TOKEN_SETTING = "metrics-token-file"  # noqa: S105 - a name

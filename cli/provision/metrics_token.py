@@ -8,7 +8,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision.facts import CONFIG_FILE, METRICS_TOKEN_SETTING, Facts, parse_config
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 TOKEN_FILE = "/etc/pyswarm/metrics-token"  # noqa: S105 - a path
 #: The token comes first, as the daemon does not start with the setting and without the file.

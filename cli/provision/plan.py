@@ -11,7 +11,7 @@ from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
-from pyswarm.common.host_addresses import is_private, is_public
+from pyswarm.common.network.host_addresses import is_private, is_public
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm

@@ -7,7 +7,7 @@ from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.provision.facts import Facts
-from pyswarm.common.host_addresses import is_public
+from pyswarm.common.network.host_addresses import is_public
 from pyswarm.common.text import abridged, is_number
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MIB, read_file
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import excerpt
-from pyswarm.common.text_files import text_of
 
 MAX_ENVIRONMENT_BYTES = 4 * MIB
 

@@ -10,6 +10,6 @@ def warn_of_labels(keys: Collection[str], kind: str) -> None:
     """Prints a warning for each label that seems to be meant for pyswarm, but has no effect."""
     if any(key.lower().startswith("p") for key in keys):
         # Only now, as the stored types make a command start slower.
-        from pyswarm.common.known_labels import label_warnings
+        from pyswarm.common.services.known_labels import label_warnings
 
         warn(None, [escaped(warning) for warning in label_warnings(keys, kind)])

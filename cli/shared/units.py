@@ -3,12 +3,12 @@
 import re
 from datetime import UTC, datetime
 
-from pyswarm.common.durations import go_duration as go_duration
-from pyswarm.common.durations import parse_duration as parse_duration
-from pyswarm.common.sizes import human_bytes as human_bytes
-from pyswarm.common.sizes import human_size as human_size
-from pyswarm.common.sizes import parse_size as parse_size
 from pyswarm.common.text import is_number
+from pyswarm.common.values.durations import go_duration as go_duration
+from pyswarm.common.values.durations import parse_duration as parse_duration
+from pyswarm.common.values.sizes import human_bytes as human_bytes
+from pyswarm.common.values.sizes import human_size as human_size
+from pyswarm.common.values.sizes import parse_size as parse_size
 
 _BIT_RATE = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,9})?)([kmgt]?)bit", re.IGNORECASE | re.ASCII)
 _FLOAT = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")

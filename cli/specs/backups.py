@@ -14,7 +14,7 @@ _UNITS_S = {"d": 24 * 3600, "h": 3600, "m": 60, "s": 1}
 
 
 def _interval_s(text: str) -> int:
-    from pyswarm.common.volume_settings import parse_interval
+    from pyswarm.common.volumes.settings import parse_interval
 
     try:
         return parse_interval(text)

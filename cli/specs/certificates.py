@@ -15,7 +15,10 @@ _STAGING_HOST = "acme-staging-v02.api.letsencrypt.org"
 
 def warn_if_untrusted(client: Client, specs: Sequence[Mapping[str, Any]]) -> None:
     """Warns of the domains of services that have just been deployed with these specs."""
-    from pyswarm.common.domains import is_private_name, read_labels  # slow to import, and few commands get here
+    from pyswarm.common.domains.labels import (  # slow to import, and few commands get here
+        is_private_name,
+        read_labels,
+    )
 
     names: set[str] = set()
     for spec in specs:

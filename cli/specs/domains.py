@@ -1,6 +1,7 @@
 """The options ``--domain*``, which write a service's labels, and how its domains are shown.
 
-``common.domains`` is imported only when an option is given, as the stored types make each command start slower.
+``common.domains.labels`` is imported only when an option is given, as the stored types make each command start
+slower.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from pyswarm.common.docker.labels import (
     PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
 )
-from pyswarm.common.durations import go_duration
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.values.durations import go_duration
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import EndpointExtras, Service
@@ -40,7 +41,7 @@ _FIRST_PROTECTING_RELEASE = (0, 4)
 
 
 def _parse_domain(text: str) -> str:
-    from pyswarm.common.domains import format_domain, parse_domain
+    from pyswarm.common.domains.labels import format_domain, parse_domain
 
     try:
         return format_domain(*parse_domain(text))
@@ -52,7 +53,7 @@ def setting_type(name: str, label: str) -> ParsedType:
     """The type of an option whose value goes into a label. An empty value, or 0, removes the label."""
 
     def parse(text: str) -> str:
-        from pyswarm.common.domains import read_labels
+        from pyswarm.common.domains.labels import read_labels
 
         if text == "0" and label not in PROTECTION_LABELS:
             return ""
@@ -127,7 +128,7 @@ def require_protection(client: Client, specs: Iterable[Spec]) -> None:
 
 def domains_in(spec: Spec) -> list[str]:
     """The domains that the labels of a spec ask for, as ``NAME[:PORT][/PATH]``. Raises CliError."""
-    from pyswarm.common.domains import format_domain, parse_domains
+    from pyswarm.common.domains.labels import format_domain, parse_domains
 
     try:
         return [format_domain(*each) for each in parse_domains(labels_in(spec).get(DOMAIN_LABEL, "")).items()]

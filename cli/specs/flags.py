@@ -11,7 +11,7 @@ from pyswarm.cli.shared.units import parse_bit_rate, parse_cpus, parse_int, pars
 from pyswarm.cli.specs.domains import setting_type
 from pyswarm.cli.specs.values import LOG_OPTION, POSITIVE_DURATION, SWAP, SWAPPINESS
 from pyswarm.common.docker import labels
-from pyswarm.common.plain_options import PLAIN_OPTIONS, PlainOption
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS, PlainOption
 
 _SIZE = ParsedType("bytes", parse_size)
 _CPUS = ParsedType("decimal", parse_cpus)

@@ -1,6 +1,6 @@
 """The headings under which ``service create --help`` and ``service update --help`` list their options."""
 
-from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 #: Each heading with the glob patterns of its options' long names. The first match wins, and ``--X-add`` and
 #: ``--X-rm`` are listed with ``--X``. Options that match nothing come first, under "Options".

@@ -10,8 +10,8 @@ import click
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
 from pyswarm.cli.shared.output import warn
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import abridged, escaped
-from pyswarm.common.text_files import text_of
 
 ACME_ADVICE = "to use Let's Encrypt and accept its terms, run 'pyswarm swarm update --acme-email YOUR_EMAIL'"
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----([^-]+)-----END CERTIFICATE-----")

@@ -6,7 +6,7 @@ from typing import Any
 from pyswarm.cli.shared.errors import CliError, not_supported
 from pyswarm.cli.specs import capabilities
 from pyswarm.common.docker.labels import AUTO, PROJECT_LABEL, ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
-from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
 Given = Mapping[str, Any]

@@ -14,8 +14,8 @@ from pyswarm.cli.api.http import Reply
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM
-from pyswarm.common.moments import parse_moment
 from pyswarm.common.text import escaped
+from pyswarm.common.values.moments import parse_moment
 
 MOMENT = ParsedType("time", lambda text: parse_moment(text, time.time()))
 #: The options that ``service logs`` and ``compose logs`` share.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from pyswarm.common.stop_reasons import NOT_RESTARTED
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, TaskExtras

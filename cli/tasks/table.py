@@ -15,7 +15,7 @@ from pyswarm.cli.shared.output import Row, emit, list_rows, natural, truncated_i
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.ports import host_ports
 from pyswarm.cli.tasks.states import extras_of, has_ended, is_paused, obstacle_of, slot_of, state_of
-from pyswarm.common.disk_error import DISK_NOT_WRITABLE
+from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task

@@ -9,7 +9,7 @@ from typing import Any
 import urllib3
 from urllib3.connection import HTTPConnection, HTTPSConnection
 
-from pyswarm.common.backup_file import MAX_BACKUP_BYTES
+from pyswarm.common.backups.swarm_file import MAX_BACKUP_BYTES
 from pyswarm.common.runtime.limited_response import LimitedResponse
 
 #: A transfer may take any time, as long as ``PIECE_BYTES`` of it move in each such period.

@@ -4,8 +4,8 @@ import re
 from typing import NamedTuple
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import excerpt
-from pyswarm.common.text_files import text_of
 from pyswarm.common.types.backup_store import S3Credentials
 
 MAX_URL_CHARS = 500

@@ -9,7 +9,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.backupstores.keys import swarm_id
 from pyswarm.common.backupstores.objects import ObjectStore
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound

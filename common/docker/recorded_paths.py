@@ -21,7 +21,7 @@ class PathUse(NamedTuple):
     """How a service uses a path. One that is not written only joins a record that contains it."""
 
     is_written: bool = True
-    #: Settings, as in ``common/volume_settings.py``.
+    #: Settings, as in ``common/volumes/settings.py``.
     options: Mapping[str, str] = MappingProxyType({})
     #: The source of the network file system that it is on. Such a path gets no record.
     share: str = ""

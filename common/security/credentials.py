@@ -2,7 +2,7 @@
 
 Managers learn from it who follows the replacement of a root, and whose key it is when a node comes back with a
 certificate that is no longer valid. It is reported as one of the node's plugins, like the format that the node
-reads (``common.node_formats``), as earlier managers would not know a field for it.
+reads (``common.compatibility.node_formats``), as earlier managers would not know a field for it.
 
 The host of a locked manager has another certificate than its manager, which can be stolen with the disk. So the
 managers keep the two apart, by what the caller's certificate says (``as_reported``).
@@ -13,7 +13,7 @@ from typing import NamedTuple
 from cryptography import x509
 from msgspec.structs import replace
 
-from pyswarm.common.node_formats import PLUGIN_TYPE
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.security.roots import issuer_among, key_id, root_ids, roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.text import is_number

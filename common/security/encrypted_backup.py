@@ -13,7 +13,7 @@ from typing import Annotated, Literal
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from pyswarm.common.backup_file import ENCRYPTED_MAGIC
+from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.cipher import KEY_BYTES, SALT_BYTES, FileCipher, WrongKeyError
 

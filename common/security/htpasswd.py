@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 MAX_USERS: Final = 1_000
 #: Each takes about a second. A login waits for one hash of every other domain whose passwords are being guessed.

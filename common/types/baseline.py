@@ -41,7 +41,7 @@ class BaselineInfo(Object, frozen=True):
 
 
 class FilesQuery(Object, frozen=True):
-    """Has a node compare a volume with ``expected``, which ``common/file_digests.py`` has packed."""
+    """Has a node compare a volume with ``expected``, which ``common/volumes/file_digests.py`` has packed."""
 
     volume: str = ""
     expected: bytes = b""

@@ -3,7 +3,6 @@
 from datetime import datetime
 from typing import Annotated
 
-from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.ca import CASettings, RootRotation
@@ -15,6 +14,7 @@ from pyswarm.common.types.registry import RegistryLogin
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.user import Access
 from pyswarm.common.types.volume import RemovedStandby, RemovedVolume
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 #: The default of the first release, which must never change.
 _ALLOWED_AT_FIRST = (

@@ -6,7 +6,7 @@ from pyswarm.common.types.base import Object, Since
 
 
 class Domain(Object, frozen=True, order=True):
-    """A name, and the path below it that a service answers for, as ``common.domains`` normalizes them.
+    """A name, and the path below it that a service answers for, as ``common.domains.labels`` normalizes them.
 
     ``name`` is ASCII in lower case, without a trailing dot, and may begin with ``*.``. ``path`` is empty for the
     whole name; otherwise it begins with a slash and does not end with one.

@@ -213,7 +213,7 @@ class Endpoint(Object, frozen=True):
     virtual_ips: tuple[VirtualIP, ...] = ()
     #: The network on which its ingress ports and its domains reach the tasks; empty without either.
     mesh_network_id: str = ""
-    #: What the proxy routes to it, from the labels that ``common.domains`` reads.
+    #: What the proxy routes to it, from the labels that ``common.domains.labels`` reads.
     domains: Annotated[tuple[Domain, ...], Since(3)] = ()
     #: The port on which new tasks serve HTTP; 0 means the image's.
     domain_port: Annotated[int, Since(3)] = 0

@@ -42,7 +42,7 @@ class VolumeSpec(Object, frozen=True):
 
 
 class VolumeSettings(Object, frozen=True):
-    """What pyswarm does for a volume. ``common/volume_settings.py`` has the option for each field."""
+    """What pyswarm does for a volume. ``common/volumes/settings.py`` has the option for each field."""
 
     #: 0 for a plain volume, which is a directory of the engine.
     size_bytes: int = 0

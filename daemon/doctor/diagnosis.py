@@ -5,10 +5,10 @@ from ipaddress import IPv4Address
 
 import msgspec
 
-from pyswarm.common.disk_space import is_nearly_full, lacks_inodes
-from pyswarm.common.domains import PROXY_PORTS
-from pyswarm.common.replication_network import REPLICATION_PORTS
-from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
+from pyswarm.common.domains.labels import PROXY_PORTS
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
+from pyswarm.common.nodes.disk_space import is_nearly_full, lacks_inodes
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.doctor.facts import Facts, Listener
 from pyswarm.daemon.doctor.firewall import SAVED_RULESET, blocked_containers, closed_ports, fails_at_boot

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from pyswarm.common.drbd_support import DrbdSupport
+from pyswarm.common.drbd.support import DrbdSupport
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.overlay.mesh.firewall.rules import BaseChain
 

@@ -17,7 +17,7 @@ from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.host.facts import routes_now
 from pyswarm.common.docker.engine_settings import engine_settings
-from pyswarm.common.drbd_module import find_drbd, module_version
+from pyswarm.common.drbd.kernel_module import find_drbd, module_version
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.programs import VOLUME_PACKAGES, find_program

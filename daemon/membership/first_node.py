@@ -3,7 +3,7 @@
 import msgspec
 
 from pyswarm.agent.engine import DockerEngine
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import timestamp

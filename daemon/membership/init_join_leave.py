@@ -12,9 +12,9 @@ from prometheus_client import CollectorRegistry
 from pyswarm.agent.engine import DockerEngine, EngineError
 from pyswarm.agent.images.removal import ImageRemoval
 from pyswarm.agent.secrets.files import remove_leftover_files
-from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, SwarmLocked, Unavailable, WrongMembership
-from pyswarm.common.node_control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -71,7 +71,7 @@ _ALREADY_MEMBER = (
 
 
 class NodeService:
-    """Implements ``common.node_control.NodeControl``. Makes one change of membership at a time."""
+    """Implements ``common.nodes.control.NodeControl``. Makes one change of membership at a time."""
 
     def __init__(
         self,

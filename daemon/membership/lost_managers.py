@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.node_control import JoinOptions
+from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.join_token import token_digest
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.certificates.recovery import leads_to

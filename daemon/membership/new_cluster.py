@@ -5,7 +5,7 @@ import msgspec
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.tls import TLSIdentity

@@ -7,7 +7,7 @@ import msgspec
 
 from pyswarm.common.errors import ONLY_A_WORKER, NotAManager, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import remove_durably, write_durably

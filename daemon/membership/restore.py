@@ -10,10 +10,10 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo, DockerEngine
-from pyswarm.common.backup_file import Backup
+from pyswarm.common.backups.swarm_file import Backup
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NewerRelease
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe

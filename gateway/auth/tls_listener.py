@@ -20,7 +20,7 @@ from pyswarm.common.runtime.connection_limit import ConnectionLimit
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.quotas import CONNECTIONS, Quota
 from pyswarm.common.security.origin import Origin
-from pyswarm.common.text_files import is_utf16
+from pyswarm.common.system.text_files import is_utf16
 
 log = get_logger("gateway")
 

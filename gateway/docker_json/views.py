@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.public_addrs import is_public_addr, public_addrs
+from pyswarm.common.nodes.public_addrs import is_public_addr, public_addrs
 from pyswarm.common.security.credentials import is_credentials, is_locked
 from pyswarm.common.types import (
     Cluster,

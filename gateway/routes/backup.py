@@ -5,9 +5,9 @@ from contextlib import aclosing
 
 from aiohttp import web
 
-from pyswarm.common.backup_file import MAX_BACKUP_BYTES
+from pyswarm.common.backups.swarm_file import MAX_BACKUP_BYTES
 from pyswarm.common.errors import InvalidArgument, PyswarmError
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.gateway.backend import BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.routes.swarm import settled
 

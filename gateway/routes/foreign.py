@@ -16,7 +16,7 @@ from pyswarm.common.docker.foreign import (
     foreign_network,
 )
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Node, User
 from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response

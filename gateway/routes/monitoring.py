@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.host_report import collect_report
+from pyswarm.common.nodes.host_report import collect_report
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.status import SwarmStatus
 from pyswarm.common.types.usage import Usage, UsageHistory

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.node_control import AttachOptions, ContainerAttachment
+from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import decode_json

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, has_label
 from pyswarm.common.errors import InvalidArgument, NotAManager, PyswarmError, Unavailable
-from pyswarm.common.moments import parse_moment
+from pyswarm.common.values.moments import parse_moment
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.engine import EngineErrorResponse

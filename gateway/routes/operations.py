@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 
 from pyswarm.common.types.operation import Operation, OperationStatus, Progress
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -3,8 +3,8 @@
 import msgspec
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import encode_spec
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Object
 from pyswarm.common.types.deployment import DeploymentInfo, DeploymentNote, RollbackPlan

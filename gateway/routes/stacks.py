@@ -6,8 +6,8 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
-from pyswarm.common.formats import encode_spec
 from pyswarm.common.types import NetworkSpec, ServiceSpec
 from pyswarm.common.types.hosts import Host, HostsQuery
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response

@@ -6,7 +6,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument, PyswarmError
-from pyswarm.common.node_control import InitOptions, JoinOptions
+from pyswarm.common.nodes.control import InitOptions, JoinOptions
 from pyswarm.common.security.unlock_key import unlock_key_text
 from pyswarm.gateway.backend import BACKEND, Backend, Route, error_response, flag, json_response, version_of
 from pyswarm.gateway.docker_json import views

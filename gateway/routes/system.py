@@ -8,7 +8,7 @@ from typing import Any
 from aiohttp import web
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Cluster, Node
 from pyswarm.common.version import VERSION
 from pyswarm.gateway import versions

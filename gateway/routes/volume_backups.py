@@ -11,7 +11,7 @@ from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationStatus, StreamEnd
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.routes.operations import operation_json

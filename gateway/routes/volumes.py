@@ -23,7 +23,7 @@ from pyswarm.common.types.conversion import VolumeUpdated
 from pyswarm.common.types.hosts import PathsRecord
 from pyswarm.common.types.replication import FailoverPlan
 from pyswarm.common.types.volume import is_anonymous
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.gateway.backend import ASKED, BACKEND, Backend, Route, flag, json_response
 from pyswarm.gateway.docker_json import filters
 from pyswarm.gateway.docker_json.fields import convert, decode_json, is_empty, not_supported

@@ -7,7 +7,7 @@ import ssl
 from contextlib import suppress
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.public_addrs import public_addrs
+from pyswarm.common.nodes.public_addrs import public_addrs
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.security.tls import show_certificate

@@ -1,9 +1,9 @@
 """Which permissions of the cluster's policy a task needs. Pure."""
 
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
-from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.types.container import Mount, Privileges, SELinuxContext
 from pyswarm.common.types.service import TaskSpec
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 #: Options of mount(8) that show a folder of the host at another place.
 _BINDING = frozenset({"bind", "rbind", "move"})

@@ -16,7 +16,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users.actions import present_cluster
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import names_of, parse_domain, parse_name
+from pyswarm.common.domains.labels import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN

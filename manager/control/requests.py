@@ -2,9 +2,9 @@
 
 from typing import TypeVar
 
+from pyswarm.common.compatibility.formats import decode_spec
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import decode_spec
 from pyswarm.common.types import Object
 from pyswarm.manager.store.leading.forward import UNREADABLE
 from pyswarm.manager.store.state.entry import SCHEMA

@@ -5,11 +5,11 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, STACK_LABEL
 from pyswarm.common.docker.secret_versions import file_of, split_name, version_id, versioned
 from pyswarm.common.docker.secrets_configs import FileKind, file_keys, key_of
-from pyswarm.common.domains import labels_of, names_of
+from pyswarm.common.domains.labels import labels_of, names_of
 from pyswarm.common.errors import AlreadyExists, InUse, InvalidArgument, NotFound, UpdateOutOfSequence
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock

@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.errors import InvalidArgument, Unavailable
-from pyswarm.common.node_formats import require_format
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import SECOND_NS, Node, Service, Task

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domains import kept_by_rollback
+from pyswarm.common.domains.labels import kept_by_rollback
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock

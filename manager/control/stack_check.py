@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind
-from pyswarm.common.domains import read_spec
+from pyswarm.common.domains.labels import read_spec
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.formats import format_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN

@@ -3,8 +3,8 @@
 import asyncio
 from functools import partial
 
-from pyswarm.common import host_report
 from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError
+from pyswarm.common.nodes import host_report
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.control.handler_table import Context, handles

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Any, Protocol
 
-from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata

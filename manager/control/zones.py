@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import is_wildcard, parse_name
+from pyswarm.common.domains.labels import is_wildcard, parse_name
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import excerpt

@@ -8,8 +8,8 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.node_formats import PLUGIN_TYPE
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.types import NodeDescription, PluginDescription
 

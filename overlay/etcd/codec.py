@@ -30,7 +30,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.decoding import UNREADABLE_DATA
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.common.types import Domain, NetworkTransport
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,

@@ -6,7 +6,7 @@ field needs a default, because hosts of two versions read the same keys during a
 
 import msgspec
 
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
 
 MAX_MESH_INDEX = 4094

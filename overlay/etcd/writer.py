@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.client import Compare, EtcdClient
 from pyswarm.overlay.etcd.codec import PREFIX, Keys, decode_fence, difference, encode_fence, encode_synced

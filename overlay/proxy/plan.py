@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import msgspec
 
-from pyswarm.common.domains import is_wildcard
+from pyswarm.common.domains.labels import is_wildcard
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import config, hold, words
 from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, Withdrawn, holding, server_name

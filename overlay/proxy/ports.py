@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.common.domains import PROXY_LABEL
+from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.listeners import tcp_listeners
 from pyswarm.overlay.types.proxy import PROXY_UID

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import wildcard_of
+from pyswarm.common.domains.labels import wildcard_of
 from pyswarm.common.types import Domain
 from pyswarm.overlay.proxy.state import RSA_MARK, Backend
 

@@ -8,8 +8,8 @@ from functools import lru_cache
 
 import msgspec
 
-from pyswarm.common.ip_networks import parse_network
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.values.ip_networks import parse_network
 from pyswarm.overlay.types.proxy import ProxyRoute
 
 _PLAIN = re.compile(r"[A-Za-z0-9._~/:*-]+")

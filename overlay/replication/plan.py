@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from pyswarm.common.replication_network import REPLICATION_PORTS, REPLICATION_SUBNET, replication_addr
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS, REPLICATION_SUBNET, replication_addr
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX, NodeEntry
 from pyswarm.overlay.mesh.names import REPLICATION_DEVICE, REPLICATION_TABLE, mesh_mac
 from pyswarm.overlay.mesh.operations import plan_device

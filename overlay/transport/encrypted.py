@@ -6,7 +6,7 @@ no frame can leave or arrive in clear, whatever the state of the tunnel or of th
 
 from collections.abc import Iterable, Mapping
 
-from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
+from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.transport.base import GuardRules
 from pyswarm.overlay.transport.vxlan import Vxlan

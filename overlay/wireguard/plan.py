@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from pyswarm.common.wireguard import PUBLIC_KEY
+from pyswarm.common.network.wireguard import PUBLIC_KEY
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.types.addresses import normal_host
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr

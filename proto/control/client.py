@@ -4,8 +4,8 @@ from collections.abc import AsyncGenerator, Sequence
 
 import msgspec
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.docker.secrets_configs import FileKind
-from pyswarm.common.formats import encode_spec
 from pyswarm.common.types import (
     Cluster,
     ClusterEvent,

@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 
 from fuzz.target import Target, scratch
-from pyswarm.common import backup_file
+from pyswarm.common.backups import swarm_file as backup_file
 from pyswarm.common.errors import NewerRelease
 from pyswarm.manager.store.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.store.raft.disk import Disk

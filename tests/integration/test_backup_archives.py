@@ -13,7 +13,7 @@ from support.volume_files import described, fill, has_holes
 
 from pyswarm.agent.volumes.backups.jobs import pack, unpack
 from pyswarm.common.system.programs import ProgramFailed
-from pyswarm.common.volume_archive import ArchivedVolume, read_header
+from pyswarm.common.volumes.archive import ArchivedVolume, read_header
 
 SETTINGS = ArchivedVolume(2**30, "xfs")
 

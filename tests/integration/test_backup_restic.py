@@ -21,7 +21,7 @@ from pyswarm.agent.volumes.backups.copies import devices_in
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.system.programs import ProgramFailed, started
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 
 
 def _no_progress(_done_bytes: int, _total_bytes: int) -> None:

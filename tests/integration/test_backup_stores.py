@@ -16,7 +16,7 @@ import pytest
 from support.env import require_binary, require_root
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server, s3_server
 
-from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
 from pyswarm.common.backupstores import rest, swarm_backups
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.keys import new_recovery_key, repository_password

@@ -12,8 +12,8 @@ from support.mounted_project import files
 from support.synced_directory import SyncedDirectory
 
 from pyswarm.cli.deploy.storage.baseline import outdated
-from pyswarm.common.file_digests import EXPECTED_NAME, Expected, packed
 from pyswarm.common.system.programs import ProgramFailed
+from pyswarm.common.volumes.file_digests import EXPECTED_NAME, Expected, packed
 
 
 def test_edits_arrive_with_the_volumes_owners_and_nothing_is_deleted(tmp_path: Path) -> None:

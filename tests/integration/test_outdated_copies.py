@@ -17,7 +17,7 @@ from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumePrune
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 
 pytestmark = [pytest.mark.integration_docker, pytest.mark.long]
 

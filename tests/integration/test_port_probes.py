@@ -15,7 +15,7 @@ from pyswarm.cli.provision import ports
 from pyswarm.cli.provision.hosts import Hosts
 from pyswarm.cli.provision.port_plan import Peer, needed_probes
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.host_addresses import HostAddress
+from pyswarm.common.network.host_addresses import HostAddress
 
 pytestmark = pytest.mark.integration_netns
 Capture = pytest.CaptureFixture[str]

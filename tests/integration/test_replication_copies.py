@@ -19,7 +19,7 @@ from pyswarm.agent.volumes.replication.records import Records
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
-from pyswarm.common.volume_settings import BTRFS, MIB, MIN_SIZE_BYTES
+from pyswarm.common.volumes.settings import BTRFS, MIB, MIN_SIZE_BYTES
 
 SIZE_BYTES = MIN_SIZE_BYTES[BTRFS]
 ORDER = ReplicaOrder(uid="u1", name="data", size_bytes=SIZE_BYTES)

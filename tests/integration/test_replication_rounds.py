@@ -14,7 +14,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 from pyswarm.manager.storage.operations.jobs import JobRunner
 from pyswarm.manager.storage.operations.replicas import promote_order, round_orders
 from pyswarm.manager.storage.operations.steps import Order, decoded

@@ -32,7 +32,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replication import Replica
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_epochs import epoch_label
+from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.storage.operations import failover, replicas
 from pyswarm.manager.storage.operations.jobs import JobRunner
 from pyswarm.manager.storage.operations.steps import Order, decoded

@@ -25,7 +25,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Task, VolumePrune
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 
 pytestmark = pytest.mark.integration_docker
 

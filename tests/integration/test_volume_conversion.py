@@ -19,7 +19,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.conversion import VolumeConversion
 from pyswarm.common.types.operation import JobOrder
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 
 pytestmark = pytest.mark.integration_docker
 

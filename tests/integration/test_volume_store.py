@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.local.snapshots import NoRoomForSnapshots, Snapshots
 from pyswarm.agent.volumes.local.store import VolumeDamaged, VolumeStore
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.volume_settings import MIB, MIN_SIZE_BYTES
+from pyswarm.common.volumes.settings import MIB, MIN_SIZE_BYTES
 
 SMALL = MIN_SIZE_BYTES["btrfs"]
 

@@ -19,7 +19,7 @@ from pyswarm.common.system import durable
 from pyswarm.common.types.operation import JobOrder, JobStatus
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 
 pytestmark = [pytest.mark.integration_docker, pytest.mark.long]
 

@@ -129,7 +129,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "encode_spec",
         "number = max(number, features.DOMAIN_OPTIONS)",
         "pass",
-        "unit/common/test_domain_labels.py::test_a_leader_of_release_0_3_cannot_decode_a_protected_spec",
+        "unit/common/domains/test_domain_labels.py::test_a_leader_of_release_0_3_cannot_decode_a_protected_spec",
     ),
     safeguard(
         "client-protects-on-old-manager",

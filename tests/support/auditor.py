@@ -9,7 +9,7 @@ from collections import Counter
 from typing import TypeVar
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT
+from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, NETWORK_ENDED, SIDECAR_UNFIT
 from pyswarm.common.types import (
     SECOND_NS,
     Node,

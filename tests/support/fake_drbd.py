@@ -27,7 +27,7 @@ from pyswarm.common.types.synchronous import (
     SyncReport,
     Verdict,
 )
-from pyswarm.common.volume_settings import MIN_SIZE_BYTES
+from pyswarm.common.volumes.settings import MIN_SIZE_BYTES
 from support.agents import until
 from support.fake_engine import FakeEngine
 

@@ -11,7 +11,7 @@ from pyswarm.common.errors import (
     WrongUnlockKey,
 )
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.nodes.control import AttachOptions, ContainerAttachment, InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.security.unlock_key import parse_unlock_key
 from pyswarm.common.types import NetworkMap
 from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck

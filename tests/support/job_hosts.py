@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from pyswarm.agent.volumes.jobs import Handler, Jobs
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import Operation

@@ -4,8 +4,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Node, Resources, Service, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository

@@ -7,9 +7,9 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Service
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.move import MovedVolume, MoveRound

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 from pyswarm.cli.provision.facts import Facts
-from pyswarm.common.host_addresses import HostAddress
+from pyswarm.common.network.host_addresses import HostAddress
 
 
 def host(number: int, **changes: Any) -> Facts:

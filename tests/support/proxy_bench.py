@@ -19,7 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from pyswarm.common.domains import parse_domains
+from pyswarm.common.domains.labels import parse_domains
 from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.etcd.model import Synced

@@ -10,7 +10,7 @@ from pyswarm.agent.volumes.replication.jobs import Replicator
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import BTRFS, MIN_SIZE_BYTES
+from pyswarm.common.volumes.settings import BTRFS, MIN_SIZE_BYTES
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.storage.kinds import KINDS
 from support.job_hosts import JobCluster, running

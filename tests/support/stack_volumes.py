@@ -10,10 +10,10 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeState, NodeStatus, Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup, BackupResult, Snapshot
 from pyswarm.common.types.backup_store import BackupStore

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.agent.tasks.db import TaskDB
-from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.security.encrypted_backup import decrypt_backup
 from pyswarm.manager.store.raft.saved import read_log
 from pyswarm.manager.store.state.machine import Machine

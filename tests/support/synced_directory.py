@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.deploy.storage import baseline as rules
 from pyswarm.cli.deploy.storage.scan import scan
 from pyswarm.cli.deploy.storage.seeding import changes_archive
-from pyswarm.common.file_digests import DIRECTORY, Differences, Expected, packed, unpacked
+from pyswarm.common.volumes.file_digests import DIRECTORY, Differences, Expected, packed, unpacked
 from support.mounted_project import files
 
 

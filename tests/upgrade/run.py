@@ -21,8 +21,8 @@ from support.lab import Lab  # noqa: E402
 from support.requester import Requester  # noqa: E402
 from support.steps import step  # noqa: E402
 
-from pyswarm.common.backup_file import decode_backup  # noqa: E402
-from pyswarm.common.formats import NEWEST_FORMAT  # noqa: E402
+from pyswarm.common.backups.swarm_file import decode_backup  # noqa: E402
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT  # noqa: E402
 from pyswarm.manager.store.state.entry import schema_of  # noqa: E402
 
 HOSTS = ("h1", "h2", "h3")

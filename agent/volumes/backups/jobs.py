@@ -38,8 +38,8 @@ from pyswarm.common.types.backup import (
 from pyswarm.common.types.backup_store import RepositoryGrant
 from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.replacement import STAGING_SUFFIX
-from pyswarm.common.volume_archive import ArchivedVolume, Checksum, header
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.archive import ArchivedVolume, Checksum, header
+from pyswarm.common.volumes.names import is_path
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.streams import ByteStream, connect_peer
 

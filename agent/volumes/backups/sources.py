@@ -23,8 +23,8 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types.backup import Survey
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import BTRFS, MAX_DEFAULT_BACKUP_BYTES
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import BTRFS, MAX_DEFAULT_BACKUP_BYTES
 
 log = get_logger("backups")
 

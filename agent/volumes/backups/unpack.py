@@ -15,7 +15,7 @@ from typing import IO, Self, cast
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
-from pyswarm.common.volume_archive import TRUNCATED, Checksum
+from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
 #: ``tarfile`` reads an extended header into memory, whatever size it claims.
 _MAX_MEMORY_BYTES = 512 * 1024 * 1024

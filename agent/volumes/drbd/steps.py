@@ -19,8 +19,8 @@ from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.mounts import mounts_of
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
+from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
-from pyswarm.common.replication_network import replication_port
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo

@@ -9,11 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.agent.volumes.drbd.events import Resource, resource_in, resource_name
-from pyswarm.common.drbd_module import load_drbd
+from pyswarm.common.drbd.kernel_module import load_drbd
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import UNCONFINED, ProgramFailed, require_program, run_program, started
-from pyswarm.common.volume_settings import GIB, MIB
+from pyswarm.common.volumes.settings import GIB, MIB
 
 #: A primary that loses its peer freezes its writes until the handler has answered. Without ``c-min-rate=0``, a
 #: resynchronization nearly stops beside a writer.

@@ -22,7 +22,7 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types.synchronous import Copy, FenceRequest, Role, Stage, SyncOrder, SyncReport, Verdict
-from pyswarm.common.volume_settings import VOLUME_NAME
+from pyswarm.common.volumes.settings import VOLUME_NAME
 
 log = get_logger("volumes")
 

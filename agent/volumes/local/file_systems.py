@@ -6,7 +6,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from pyswarm.agent.volumes.local.loop import SECTOR_BYTES
-from pyswarm.common.volume_settings import BTRFS, XFS
+from pyswarm.common.volumes.settings import BTRFS, XFS
 
 
 class FileSystem(NamedTuple):

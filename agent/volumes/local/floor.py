@@ -8,7 +8,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.sizes import human_bytes
+from pyswarm.common.values.sizes import human_bytes
 
 #: What is written in this time can go below the floor, until it is removed.
 _CHECK_INTERVAL_S = 0.1

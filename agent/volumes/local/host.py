@@ -26,8 +26,8 @@ from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.move import STAGING_PREFIX
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import MIB
 from pyswarm.proto import queries
 
 log = get_logger("agent")

@@ -12,7 +12,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.text import excerpt
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volumes.settings import BTRFS
 
 
 class NoRoomForSnapshots(FailedPrecondition):

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from pyswarm.common.types.node import VolumeSpace
-from pyswarm.common.volume_settings import GIB, MIB
+from pyswarm.common.volumes.settings import GIB, MIB
 
 #: Above this part of its size, a volume is reported as nearly full.
 WARN_RATIO = 0.8

@@ -24,12 +24,12 @@ from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgu
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.system.durable import rename_durably, write_durably
 from pyswarm.common.system.programs import ProgramFailed, require_program, run_program
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import timestamp
-from pyswarm.common.volume_settings import BTRFS, VOLUME_NAME, check_size
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.settings import BTRFS, VOLUME_NAME, check_size
 
 log = get_logger("agent")
 

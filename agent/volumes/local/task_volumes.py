@@ -17,9 +17,9 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.common.volume_epochs import epoch_label
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import engine_options
+from pyswarm.common.volumes.epochs import epoch_label
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import engine_options
 
 log = get_logger("agent")
 

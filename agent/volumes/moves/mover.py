@@ -28,8 +28,8 @@ from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.move import STAGING_PREFIX, MovedVolume, MoveRound
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import MovedVolumes
 

@@ -20,7 +20,7 @@ from pyswarm.agent.volumes.replication.records import Held, Received, Record, Re
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volumes.settings import BTRFS
 
 
 class Copies:

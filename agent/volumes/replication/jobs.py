@@ -22,7 +22,7 @@ from pyswarm.agent.volumes.replication.records import Records
 from pyswarm.agent.volumes.replication.source import Source
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types.replication import Replica, ReplicaOrder
-from pyswarm.common.volume_epochs import restored_replica
+from pyswarm.common.volumes.epochs import restored_replica
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.streams import ByteStream
 

@@ -13,7 +13,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.replication import ReplicaOrder
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 
 log = get_logger("volumes")
 

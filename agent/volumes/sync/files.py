@@ -17,7 +17,8 @@ import sys
 from typing import BinaryIO
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.file_digests import (
+from pyswarm.common.text import excerpt
+from pyswarm.common.volumes.file_digests import (
     ABSENT,
     DIRECTORY,
     EMPTY,
@@ -31,7 +32,6 @@ from pyswarm.common.file_digests import (
     packed,
     unpacked,
 )
-from pyswarm.common.text import excerpt
 
 _MAX_MEMORY_BYTES = 1024**3
 _LIBC = ctypes.CDLL(None, use_errno=True)

@@ -11,11 +11,11 @@ from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
-from pyswarm.common.file_digests import Differences, unpacked
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import output_of, started
 from pyswarm.common.types.baseline import FilesQuery, SyncOrder
-from pyswarm.common.volume_settings import VOLUME_NAME
+from pyswarm.common.volumes.file_digests import Differences, unpacked
+from pyswarm.common.volumes.settings import VOLUME_NAME
 from pyswarm.proto import jobs as actions
 from pyswarm.proto import queries
 

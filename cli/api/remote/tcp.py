@@ -13,7 +13,7 @@ from pyswarm.cli.api.http import ConnectionClosed, ConnectionFailed, Stream
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
-from pyswarm.common.text_files import is_utf16
+from pyswarm.common.system.text_files import is_utf16
 
 _PLAIN_PORT, _TLS_PORT = 2375, 2376
 _CONNECT_TIMEOUT_S = 30

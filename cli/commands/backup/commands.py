@@ -18,11 +18,11 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import follow
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import escaped
-from pyswarm.common.volume_archive import HEADER_BYTES, read_header
-from pyswarm.common.volume_names import is_path, on_host, split_ref
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.archive import HEADER_BYTES, read_header
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.common.volumes.settings import BTRFS
 
 _COLUMNS = {
     "ID": "ID", "Volume": "VOLUME", "Created": "CREATED", "CreatedAt": "CREATED AT", "Size": "SIZE",

@@ -17,7 +17,7 @@ from pyswarm.cli.tasks.log_stream import MOMENT
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.text import escaped, excerpt
-from pyswarm.common.volume_settings import parse_pause
+from pyswarm.common.volumes.settings import parse_pause
 
 
 def _pause_s(text: str) -> float:

@@ -24,7 +24,7 @@ from pyswarm.cli.shared.output import (
 from pyswarm.cli.shared.output import inspect as print_inspected
 from pyswarm.cli.shared.units import human_bytes, shown_time
 from pyswarm.cli.tasks.table import disk_not_writable, engine_down, print_tasks, task_options
-from pyswarm.common.disk_error import DISK_NOT_WRITABLE
+from pyswarm.common.nodes.disk_error import DISK_NOT_WRITABLE
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Plugin, Task, TLSInfo

@@ -12,7 +12,7 @@ from pyswarm.cli.specs.mode import MODES, completions_of, concurrent_of, mode_of
 from pyswarm.cli.specs.ports import pretty_ports
 from pyswarm.cli.specs.schedule import pretty_schedule
 from pyswarm.common.docker.engine_socket import leads_to_swarm
-from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, UpdateStatus

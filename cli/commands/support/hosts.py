@@ -12,7 +12,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.support.state import State, in_parallel
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.host_report import collect_report, files_in, hostname_in, report_script
+from pyswarm.common.nodes.host_report import collect_report, files_in, hostname_in, report_script
 
 _PATH = "/pyswarm/support"
 

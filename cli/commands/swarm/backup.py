@@ -19,11 +19,11 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, read_input, with_line_feeds
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.output_files import write_file
-from pyswarm.common.backup_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
+from pyswarm.common.backups.swarm_file import ENCRYPTED_MAGIC, MAX_BACKUP_BYTES, decode_backup
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import is_s3_url
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text_files import is_utf16
+from pyswarm.common.system.text_files import is_utf16
 
 _PASSPHRASE = click.option("--passphrase-file", metavar="FILE", help="File with a passphrase for the backup")
 _BYTE_ORDER_MARK = "\ufeff"

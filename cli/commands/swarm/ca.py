@@ -15,7 +15,7 @@ from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file, with
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_duration
 from pyswarm.cli.tasks.progress.convergence import Display
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm, TLSInfo

@@ -13,7 +13,7 @@ from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.backupstores.keys import parse_recovery_key
 from pyswarm.common.backupstores.s3_settings import canonical_s3_url, parse_credentials
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 #: The daemon answers after the download, which it ends by itself if that makes no progress.
 _DOWNLOAD_TIMEOUT_S = 24 * 3600.0

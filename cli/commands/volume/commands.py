@@ -22,8 +22,8 @@ from pyswarm.cli.specs.backups import writable_paths
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, normalized
 from pyswarm.common.text import escaped
-from pyswarm.common.volume_names import on_host, split_ref
-from pyswarm.common.volume_settings import SETTINGS
+from pyswarm.common.volumes.names import on_host, split_ref
+from pyswarm.common.volumes.settings import SETTINGS
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume

@@ -12,7 +12,7 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import go_duration
 from pyswarm.cli.tasks.progress.operation import follow
-from pyswarm.common.volume_names import split_ref
+from pyswarm.common.volumes.names import split_ref
 
 
 @command("failover", "pyswarm volume failover data")

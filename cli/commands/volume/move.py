@@ -9,7 +9,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import follow
-from pyswarm.common.volume_names import split_ref
+from pyswarm.common.volumes.names import split_ref
 
 
 @command("move", "pyswarm volume move data h2\npyswarm volume move --detach h1:/srv/app/data h2")

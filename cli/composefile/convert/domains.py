@@ -52,10 +52,10 @@ def check_domains(services: dict[str, Config]) -> None:
 def _checked_domains(key: str, service: Config) -> dict[str, str]:
     """The service's domains, each with the label that names it."""
     # Only now, as the stored types make a command start slower.
-    from pyswarm.common.domain_options import empty_protection
-    from pyswarm.common.domains import DomainLabels, read_labels
-    from pyswarm.common.known_labels import refuse_misspelt_protection
-    from pyswarm.common.published_ports import allowed_networks
+    from pyswarm.common.domains.labels import DomainLabels, read_labels
+    from pyswarm.common.domains.options import empty_protection
+    from pyswarm.common.services.known_labels import refuse_misspelt_protection
+    from pyswarm.common.services.published_ports import allowed_networks
 
     read, so_far = DomainLabels(), {}
     for label, text in _labels(service).items():

@@ -8,7 +8,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.shared.units import parse_size
 from pyswarm.cli.specs.values import parse_device
-from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
 

@@ -4,7 +4,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.labels import SCHEDULE_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.schedules import read_schedule
+from pyswarm.common.services.schedules import read_schedule
 
 
 def without_schedule_labels(labels: dict[str, str]) -> dict[str, str]:

@@ -26,9 +26,9 @@ def _setting(label: str, text: str, volume: Config) -> Mapping[str, str]:
     if not label.lower().startswith("py"):
         return {}
     # Only now, as the stored types make a command start slower.
-    from pyswarm.common.known_labels import has_our_prefix, similar_label
+    from pyswarm.common.services.known_labels import has_our_prefix, similar_label
     from pyswarm.common.types.volume import VolumeSettings
-    from pyswarm.common.volume_settings import SETTINGS, engine_options, with_options
+    from pyswarm.common.volumes.settings import SETTINGS, engine_options, with_options
 
     names = {setting.label: setting.name for setting in SETTINGS}
     if (name := names.get(label)) is None:
@@ -59,6 +59,6 @@ def check_cache_label(key: str, service: Config) -> None:
 def _is_like_cache_label(label: str) -> bool:
     if not label.lower().startswith("py"):
         return False
-    from pyswarm.common.known_labels import similar_label
+    from pyswarm.common.services.known_labels import similar_label
 
     return bool(similar_label(label, [IMAGE_VOLUMES_LABEL]))

@@ -40,7 +40,7 @@ from pyswarm.cli.composefile.syntax.shared import (
     or_nothing,
     ratio,
 )
-from pyswarm.common.plain_options import PLAIN_OPTIONS
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 NEWEST = FormatVersion(3, 13)
 #: The minor versions from which on a file may have keys ``x-...``, at its top level and within objects.

@@ -19,7 +19,7 @@ from pyswarm.cli.composefile.syntax.scalars import DATE_TAG, go_time, resolve
 from pyswarm.cli.composefile.syntax.scanner import LenientScanner
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.text_files import text_of
+from pyswarm.common.system.text_files import text_of
 
 MAX_DEPTH = 100
 _STANDARD = "tag:yaml.org,2002:"

@@ -12,8 +12,8 @@ from pyswarm.cli.composefile.syntax.value import ComposeError, Value
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import read_file, with_line_feeds
 from pyswarm.cli.shared.key_values import MAX_ENVIRONMENT_BYTES, read_environment_file, variables_in
+from pyswarm.common.system.text_files import text_of
 from pyswarm.common.text import excerpt
-from pyswarm.common.text_files import text_of
 
 _BLANK = r"[ \t\v\f\x85\xa0]"
 _SKIPPED = re.compile(r"(?:\s+|#.*)*")

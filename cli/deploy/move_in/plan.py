@@ -20,7 +20,7 @@ from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.docker.foreign import COMPOSE_NUMBER_LABEL
 from pyswarm.common.text import abridged, is_number
 from pyswarm.common.types.volume import is_anonymous
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 
 
 class ImageVolume(NamedTuple):

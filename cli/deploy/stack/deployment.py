@@ -310,7 +310,7 @@ def _check_domain_secrets(
 
 def _check_domain_secret(label: str, content: bytes, labels: dict[str, str]) -> None:
     # Imported here, as they are slow to load.
-    from pyswarm.common.domains import read_labels
+    from pyswarm.common.domains.labels import read_labels
     from pyswarm.common.security.htpasswd import read_htpasswd
     from pyswarm.common.security.own_certificate import read_own_certificate
 

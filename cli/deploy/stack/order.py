@@ -54,7 +54,7 @@ def _claims(spec: Mapping[str, Any]) -> set[str]:
     if not labels.get(DOMAIN_LABEL):
         return ports
     # Imported here, as most commands do not need the cluster's objects.
-    from pyswarm.common.domains import PROXY_PORTS, read_labels
+    from pyswarm.common.domains.labels import PROXY_PORTS, read_labels
 
     try:
         return {*ports, *map(str, read_labels(labels).domains), *(f"{port}/tcp" for port in PROXY_PORTS)}

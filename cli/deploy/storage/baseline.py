@@ -8,7 +8,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.file_digests import ABSENT, DIRECTORY, EMPTY, PLACEHOLDERS, Differences
+from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, EMPTY, PLACEHOLDERS, Differences
 
 #: So many earlier versions of a file are recognized after a restore or a failover.
 _MAX_EARLIER = 8

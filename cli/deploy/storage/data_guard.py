@@ -29,11 +29,11 @@ from pyswarm.cli.deploy.storage.moved_volumes import (
 )
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount
 from pyswarm.common.docker.labels import ONE_OFF_LABEL, STACK_LABEL
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import escaped
 from pyswarm.common.types import NodeDescription
 

@@ -23,9 +23,9 @@ from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.errors import InvalidArgument, UpdateOutOfSequence
-from pyswarm.common.file_digests import ABSENT, DIRECTORY, Differences, Expected, packed, unpacked
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, BaselineInfo
+from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, Differences, Expected, packed, unpacked
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service

@@ -14,7 +14,7 @@ from pyswarm.cli.deploy.storage.choice import CHOOSE, Host, names_of
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.path_labels import CACHE, INCLUDE, path_label
 from pyswarm.common.docker.recorded_paths import PathUse
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 
 
 class HostPaths:

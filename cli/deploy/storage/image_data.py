@@ -16,7 +16,7 @@ from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume

@@ -35,7 +35,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, encode_paths
 from pyswarm.common.types.hosts import PathDetails
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume

@@ -9,7 +9,7 @@ from pyswarm.cli.deploy.storage.choice import Host
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.text import escaped
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 
 
 class Recording(NamedTuple):

@@ -23,8 +23,8 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.file_digests import EXPECTED_NAME
-from pyswarm.common.sizes import human_size
+from pyswarm.common.values.sizes import human_size
+from pyswarm.common.volumes.file_digests import EXPECTED_NAME
 
 #: Of a directory that does not exist. The user could not change its owner before the first start, as on one host.
 _NEW_MODE = stat.S_IFDIR | 0o777

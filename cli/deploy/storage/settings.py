@@ -18,9 +18,9 @@ from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.progress.operation import follow
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import SETTINGS, is_sync, with_options
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.settings import SETTINGS, is_sync, with_options
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume

@@ -20,7 +20,7 @@ from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.container import Mount
-from pyswarm.common.volume_settings import parse_interval
+from pyswarm.common.volumes.settings import parse_interval
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume

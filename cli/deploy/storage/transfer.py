@@ -14,7 +14,7 @@ from pyswarm.cli.shared.compression import CannotDecompress, Decompressed
 from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, NoDaemon, UsageError
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.volume_archive import TRUNCATED, Checksum
+from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
 _PIECE_BYTES = 256 * 1024
 _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"

@@ -33,7 +33,7 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
-from pyswarm.common.stop_reasons import HELD, NOT_RESTARTED
+from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, UpdateStatus

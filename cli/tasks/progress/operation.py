@@ -9,7 +9,7 @@ from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import emit, truncated_id, warn
 from pyswarm.cli.tasks.progress.convergence import Display
-from pyswarm.common.sizes import human_size
+from pyswarm.common.values.sizes import human_size
 
 _POLL_S = 0.25
 #: Without a terminal each update is a line, so numbers are updated less often.

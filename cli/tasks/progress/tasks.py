@@ -19,7 +19,7 @@ from pyswarm.cli.tasks.states import (
     reason_to_stay_ended,
     state_of,
 )
-from pyswarm.common.stop_reasons import NOT_RESTARTED
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version

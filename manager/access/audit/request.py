@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from pyswarm.common.formats import spec_part
+from pyswarm.common.compatibility.formats import spec_part
 from pyswarm.common.security.origin import Origin
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Service, User, Volume
 from pyswarm.common.types.conversion import CONVERSION, ConversionData
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import own_options, with_options
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.settings import own_options, with_options
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.resources.volumes.managed import volumes_of_slot
 from pyswarm.manager.resources.volumes.mounts import follows

@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Iterable
 
-from pyswarm.common.domain_protection import shell_word
-from pyswarm.common.domains import is_wildcard, parse_name, read_spec, wildcard_of
+from pyswarm.common.domains.labels import is_wildcard, parse_name, read_spec, wildcard_of
+from pyswarm.common.domains.protection import shell_word
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, Service, User

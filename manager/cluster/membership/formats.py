@@ -10,9 +10,9 @@ from contextlib import asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Cluster

@@ -7,7 +7,7 @@ from typing import Any
 import grpc.aio
 import msgspec
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, ManagerUnreachable, PermissionDenied, Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe

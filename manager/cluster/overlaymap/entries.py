@@ -8,7 +8,7 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
-from pyswarm.common.published_ports import allowed_at_creation, restricted_host_ports
+from pyswarm.common.services.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
     DomainTarget,

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN

@@ -6,8 +6,7 @@ An automatic rollback skips these checks, and needs only what ``allocator.domain
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.docker.labels import DOMAIN_LABEL, PROTECTION_LABELS
-from pyswarm.common.domain_options import empty_protection
-from pyswarm.common.domains import (
+from pyswarm.common.domains.labels import (
     PROXY_LABEL,
     PROXY_PORTS,
     labels_of,
@@ -16,10 +15,11 @@ from pyswarm.common.domains import (
     protection_of,
     read_spec,
 )
+from pyswarm.common.domains.options import empty_protection
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.known_labels import refuse_misspelt_protection
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.security.own_certificate import read_own_certificate
+from pyswarm.common.services.known_labels import refuse_misspelt_protection
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
 from pyswarm.manager.resources.allocator.domains import port_refusal

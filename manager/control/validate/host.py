@@ -4,9 +4,9 @@ import re
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.plain_options import PLAIN_OPTIONS
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ENGINE_NETWORKS, DeviceMapping, EndpointSpec, HostOptions, TaskSpec
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 #: The engine's own minimum.
 MIN_ENGINE_MEMORY_BYTES: Final = 6 * 1024 * 1024

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.known_labels import label_warnings
+from pyswarm.common.services.known_labels import label_warnings
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.container import VolumeOptions
-from pyswarm.common.volume_settings import SETTINGS
+from pyswarm.common.volumes.settings import SETTINGS
 
 MAX_KEY_CHARS: Final = 256
 MAX_VALUE_CHARS: Final = 8_192

@@ -4,7 +4,7 @@ one."""
 from typing import Final
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.schedules import read_schedule
+from pyswarm.common.services.schedules import read_schedule
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
     ReplicatedJob,

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domain_options import empty_protection
-from pyswarm.common.domains import labels_of
+from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.domains.options import empty_protection
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.published_ports import OPEN_PORT_REMEDY, allowed_by, open_databases, opened_ports
+from pyswarm.common.services.published_ports import OPEN_PORT_REMEDY, allowed_by, open_databases, opened_ports
 from pyswarm.common.types import Service, ServiceSpec
 
 

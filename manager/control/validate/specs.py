@@ -11,10 +11,10 @@ from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
 from pyswarm.common.docker.object_names import check_alias, check_network_name
-from pyswarm.common.domains import PROXY_LABEL
+from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.https_settings import check_https
-from pyswarm.common.public_addrs import check_public_addr_label
+from pyswarm.common.nodes.public_addrs import check_public_addr_label
+from pyswarm.common.security.https_settings import check_https
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import (
     PERMISSIONS,
@@ -29,7 +29,7 @@ from pyswarm.common.types import (
     ServiceSpec,
 )
 from pyswarm.common.types.base import docker_name
-from pyswarm.common.volume_settings import parse_interval
+from pyswarm.common.volumes.settings import parse_interval
 from pyswarm.manager.access import policy
 from pyswarm.manager.control.validate.container import check_container
 from pyswarm.manager.control.validate.domains import check_domains

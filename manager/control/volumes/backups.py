@@ -5,12 +5,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, bound_path, normalized
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -29,8 +29,8 @@ from pyswarm.common.types import (
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
-from pyswarm.common.volume_names import is_path, on_host
-from pyswarm.common.volume_settings import VOLUME_NAME, parse_pause, with_options
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_bind

@@ -6,9 +6,9 @@ volumes in any case.
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, UpdateOutOfSequence
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, BaselineInfo, FilesQuery

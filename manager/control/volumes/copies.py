@@ -12,7 +12,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.why import VolumeCopy
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed

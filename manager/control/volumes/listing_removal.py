@@ -25,8 +25,8 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RestoreState, VolumeUsage
-from pyswarm.common.volume_names import is_path, on_host, split_ref
-from pyswarm.common.volume_settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.filters import decode_filters

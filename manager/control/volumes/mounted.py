@@ -17,7 +17,7 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, VolumeInfo, VolumeQuery
 from pyswarm.common.types.container import Mount
-from pyswarm.common.volume_settings import engine_options
+from pyswarm.common.volumes.settings import engine_options
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.access.users.volumes import (

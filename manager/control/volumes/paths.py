@@ -4,14 +4,14 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import Node, User, Volume, VolumeSpec
 from pyswarm.common.types.hosts import PathDetails, PathInfo, PathsRecord, PathState
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.rights import require_bind, require_owner
 from pyswarm.manager.control.handler_table import Context, handles

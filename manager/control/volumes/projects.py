@@ -4,7 +4,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
@@ -12,8 +12,8 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import User
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import MAX_PAUSE_S
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import MAX_PAUSE_S
 from pyswarm.manager.access.users import require_bind, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.visibility import stacks_in_words

@@ -6,15 +6,15 @@ from contextlib import nullcontext
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import User, Volume, timestamp
 from pyswarm.common.types.conversion import CONVERSION, VolumeUpdated
 from pyswarm.common.types.volume import VolumeResize, VolumeSettings
-from pyswarm.common.volume_settings import SETTINGS, with_options
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.control.handler_table import Context, handles

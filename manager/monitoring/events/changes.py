@@ -14,7 +14,7 @@ from pyswarm.common.types import ClusterEvent, Config, Network, Node, Secret, Se
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.store.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.

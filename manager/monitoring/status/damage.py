@@ -6,7 +6,7 @@ from datetime import datetime
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.storage.backups import damage, records, redundancy
 from pyswarm.manager.storage.backups.schedule import latest_operations

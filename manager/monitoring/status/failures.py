@@ -3,8 +3,8 @@
 import re
 from typing import NamedTuple
 
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import command, sentence
 
 # Agents of all releases report these in a task's error.

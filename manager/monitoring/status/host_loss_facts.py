@@ -5,13 +5,13 @@ import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.templates import has_template
-from pyswarm.common.node_formats import read_by
-from pyswarm.common.public_addrs import known_addrs
+from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import RestoreState, VolumeQuery
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.outdated import outdated_copies

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.status import Problem, Severity
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volumes.claims import binds
 from pyswarm.manager.resources.volumes.copies import recoveries, removal_command

@@ -4,15 +4,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from pyswarm.common.disk_space import is_nearly_full, lacks_inodes
-from pyswarm.common.reboots import is_rebooting
+from pyswarm.common.nodes.disk_space import is_nearly_full, lacks_inodes
+from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.security.credentials import is_locked
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState, Volume
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.usage import NodeUsage
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
 from pyswarm.manager.resources.volumes.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volumes.index import why_closed

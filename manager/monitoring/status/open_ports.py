@@ -1,8 +1,8 @@
 """The published ports that everybody may reach, and probably should not. Pure."""
 
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domains import labels_of
-from pyswarm.common.published_ports import OPEN_PORT_REMEDY, open_databases
+from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.services.published_ports import OPEN_PORT_REMEDY, open_databases
 from pyswarm.common.types import Service
 from pyswarm.common.types.status import OpenPort
 from pyswarm.manager.monitoring.status.failures import Explanation

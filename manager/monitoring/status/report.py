@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.reboots import is_rebooting, requires_reboot
+from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
 from pyswarm.common.types.domain_status import DomainState
 from pyswarm.common.types.host_loss import HostLossPlan

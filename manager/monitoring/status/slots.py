@@ -7,7 +7,7 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from pyswarm.common.docker.image_volumes import without_volumes
-from pyswarm.common.stop_reasons import HELD, NOT_RESTARTED
+from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.store.state import View

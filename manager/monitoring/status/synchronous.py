@@ -3,10 +3,10 @@
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import NodeRole, NodeState, Volume
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
 from pyswarm.manager.resources.volumes.copies import volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, Groups

@@ -6,8 +6,8 @@ from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
 from pyswarm.common.types.status import Unprotected
-from pyswarm.common.volume_names import on_host
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.resources.volumes.mounts import unrecorded_binds

@@ -4,14 +4,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.volume import Obstacle, Protection, VolumeUsage
-from pyswarm.common.volume_names import on_host
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone

@@ -5,10 +5,10 @@ Errors name only services that the caller sees.
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.domains import is_wildcard, names_of, read_spec
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
+from pyswarm.common.domains.labels import is_wildcard, names_of, read_spec
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
-from pyswarm.common.node_formats import require_format
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Endpoint, PortConfig, Service
 from pyswarm.manager.store.state.domains import port_conflicts, sharing_names, taken_domains

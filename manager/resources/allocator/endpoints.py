@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.node_formats import require_format
-from pyswarm.common.published_ports import allowed_by
+from pyswarm.common.services.published_ports import allowed_by
 from pyswarm.common.types import Endpoint, Service
 from pyswarm.manager.resources.allocator.domains import allocate_domains
 from pyswarm.manager.resources.allocator.ingress import mesh_network

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from pyswarm.common.domains import read_spec
+from pyswarm.common.domains.labels import read_spec
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, PortConfig, ServiceSpec
 from pyswarm.manager.resources.allocator.subnets import allocate_network

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from pyswarm.common.replication_network import replication_port
+from pyswarm.common.drbd.replication_network import replication_port
 from pyswarm.common.types import Volume
 from pyswarm.common.types.synchronous import Stage
 

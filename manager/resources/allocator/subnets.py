@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.host_addresses import is_local_interface, is_public
+from pyswarm.common.network.host_addresses import is_local_interface, is_public
+from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, NetworkTransport, Node
-from pyswarm.common.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.manager.resources.allocator.transports import choose_transport, is_encrypted
 from pyswarm.manager.store.state.invariants import network_of
 from pyswarm.manager.store.state.view import View

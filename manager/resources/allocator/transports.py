@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by, require_format
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.node_formats import read_by, require_format
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node
 from pyswarm.manager.resources.allocator.replicated_ports import replicated

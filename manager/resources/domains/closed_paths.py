@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.domain_protection import Site, paths_to_close
-from pyswarm.common.domains import names_of, wildcard_of
+from pyswarm.common.domains.labels import names_of, wildcard_of
+from pyswarm.common.domains.protection import Site, paths_to_close
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import ClosedPath, Domain, Service, User
 from pyswarm.manager.store.state import Transaction, View

@@ -7,7 +7,7 @@ the name tries HTTP-01 once, since the CA may not see this zone.
 import asyncio
 from functools import partial
 
-from pyswarm.common.domains import is_wildcard
+from pyswarm.common.domains.labels import is_wildcard
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.text import abridged

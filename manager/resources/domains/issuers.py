@@ -3,7 +3,7 @@
 import hashlib
 from typing import NamedTuple
 
-from pyswarm.common.domains import is_private_name
+from pyswarm.common.domains.labels import is_private_name
 from pyswarm.common.types import HttpsSettings
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"

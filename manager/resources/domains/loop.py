@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import PROXY_PORTS
+from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock

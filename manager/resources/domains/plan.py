@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import names_of
+from pyswarm.common.domains.labels import names_of
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.manager.resources.domains.issuers import AcmeServer, acme_server

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Set
 
-from pyswarm.common.domain_protection import closed_warnings, dropped_labels, exposed_paths, shadowed_paths
-from pyswarm.common.domains import is_wildcard, may_run_proxy, names_of, wildcard_of
+from pyswarm.common.domains.labels import is_wildcard, may_run_proxy, names_of, wildcard_of
+from pyswarm.common.domains.protection import closed_warnings, dropped_labels, exposed_paths, shadowed_paths
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Config, Secret, Service
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of

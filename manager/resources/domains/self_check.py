@@ -5,7 +5,7 @@ import asyncio
 
 import aiohttp
 
-from pyswarm.common.domains import may_run_proxy
+from pyswarm.common.domains.labels import may_run_proxy
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node

@@ -6,10 +6,10 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.domain_protection import shell_word
-from pyswarm.common.domains import PROXY_LABEL, format_domain, may_run_proxy, protection_of, wildcard_of
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.domains.labels import PROXY_LABEL, format_domain, may_run_proxy, protection_of, wildcard_of
+from pyswarm.common.domains.protection import shell_word
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
 from pyswarm.common.types.domain_certificate import CertifiedKey

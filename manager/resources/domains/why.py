@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
-from pyswarm.common.domains import PROXY_LABEL, may_run_proxy
-from pyswarm.common.host_addresses import is_public
-from pyswarm.common.public_addrs import known_addrs
+from pyswarm.common.domains.labels import PROXY_LABEL, may_run_proxy
+from pyswarm.common.network.host_addresses import is_public
+from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate

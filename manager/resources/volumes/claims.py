@@ -6,7 +6,7 @@ removed, its claims stay without the service's id, and ``locations.py`` says wha
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.backup import Backup
@@ -18,7 +18,7 @@ from pyswarm.common.types.volume import (
     RestoreState,
     TaskVolume,
 )
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.image_mounts import with_shadowing
 from pyswarm.manager.resources.volumes.locations import in_project, is_binding, is_per_node, locate, needs_data

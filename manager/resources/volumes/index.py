@@ -5,7 +5,7 @@ from typing import NamedTuple, TypeVar
 
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, TaskVolume
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes.locations import (
     follows_by_name,
     follows_data,

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.mounts import follows
 
 FindService = Callable[[str], Service | None]

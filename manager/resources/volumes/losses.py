@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.resources.volumes.claims import binds
 from pyswarm.manager.resources.volumes.copies import copies_of, is_lost, newest_copy, remedies
 from pyswarm.manager.resources.volumes.stranded import hostname_of

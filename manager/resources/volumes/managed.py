@@ -12,7 +12,7 @@ from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeSpec
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.volume import TaskVolume, VolumeSettings
-from pyswarm.common.volume_settings import engine_options, own_options, with_options
+from pyswarm.common.volumes.settings import engine_options, own_options, with_options
 from pyswarm.manager.resources.volumes.mounts import holds_data, named_volumes
 
 

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
-from pyswarm.common.volume_epochs import successor_epoch
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.epochs import successor_epoch
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.locations import is_per_node
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone, last_seen_at

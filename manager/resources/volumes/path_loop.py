@@ -5,7 +5,7 @@ from functools import partial
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.operation import Operation
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.paths import regroup
 from pyswarm.manager.store.state import Event, StoreLoop, View
 

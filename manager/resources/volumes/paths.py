@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.docker.path_labels import INCLUDE, path_label
@@ -25,8 +25,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import with_options
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.resources.volumes.claims import is_same_slot, put_volume
 from pyswarm.manager.resources.volumes.copies import copies_of, is_lost
 from pyswarm.manager.resources.volumes.locations import follows_by_name, is_of_project

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
@@ -15,7 +15,7 @@ from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import copies_of

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.types import Volume, VolumeClaim
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.resources.volumes.claims import is_same_slot, put_volume, users_of

@@ -1,15 +1,15 @@
 """Decides whether a volume may have the settings that a user asks for. Pure."""
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.node_formats import require_format
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, Volume
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import BTRFS, check_size, has_snapshots, own_options, with_options
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import BTRFS, check_size, has_snapshots, own_options, with_options
 from pyswarm.manager.resources.volumes.managed import can_be_managed, changed_options, volumes_of_slot
 from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.store.state import View

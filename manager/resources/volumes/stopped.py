@@ -1,9 +1,9 @@
 """Which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
 
-from pyswarm.common.stop_reasons import HELD
+from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes.copies import later_epoch_command, moved_since_restore, volume_ref
 from pyswarm.manager.resources.volumes.mounts import named_volumes
 from pyswarm.manager.resources.volumes.outdated import can_set_aside, outdated_copies, outdated_paths

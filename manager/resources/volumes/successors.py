@@ -15,7 +15,7 @@ from pyswarm.common.types import Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RemovedVolume
-from pyswarm.common.volume_epochs import epoch_label
+from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.resources.volumes.copies import copies_of, is_lost
 from pyswarm.manager.resources.volumes.locations import follows_by_name, follows_data
 from pyswarm.manager.store.state import Transaction, View

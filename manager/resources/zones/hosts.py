@@ -3,9 +3,9 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from pyswarm.common.docker.labels import DNS_LABEL
-from pyswarm.common.domains import is_private_name, may_run_proxy
-from pyswarm.common.public_addrs import public_addrs
-from pyswarm.common.reboots import is_rebooting
+from pyswarm.common.domains.labels import is_private_name, may_run_proxy
+from pyswarm.common.nodes.public_addrs import public_addrs
+from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.types import Node, NodeAvailability, NodeState
 from pyswarm.common.types.zone import Zone
 

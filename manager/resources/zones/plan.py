@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import names_of, wildcard_of
-from pyswarm.common.public_addrs import known_addrs
+from pyswarm.common.domains.labels import names_of, wildcard_of
+from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.text import MAX_HOSTNAME_CHARS, abridged
 from pyswarm.common.types.zone import Withdrawal, Zone
 from pyswarm.manager.resources.zones.hosts import address_of, published_addrs

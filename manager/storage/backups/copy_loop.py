@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -5,12 +5,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import abridged, one_line
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import (
@@ -25,7 +25,7 @@ from pyswarm.common.types.backup import (
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.backups import defaults, records, sets

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
 from pyswarm.common.backupstores.damage import tells_of_damage
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState

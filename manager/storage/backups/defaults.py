@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupResult
 from pyswarm.common.types.volume import ExceededPause, Obstacle
-from pyswarm.common.volume_names import is_path
-from pyswarm.common.volume_settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
 from pyswarm.manager.storage.stores.choice import choose_repository, free_bytes
 from pyswarm.manager.store.state import View
 

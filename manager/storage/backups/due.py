@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import defaults, records, sets

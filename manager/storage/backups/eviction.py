@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pyswarm.common.ids import new_id
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.volume_settings import MIB
+from pyswarm.common.volumes.settings import MIB
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.prune import lock_of

@@ -7,12 +7,12 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
 from pyswarm.common.backupstores.keys import swarm_id
 from pyswarm.common.backupstores.record_files import MAX_RECORD_BYTES, decode_record, encode_record, record_name
 from pyswarm.common.backupstores.requests import Request, listed_names
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp

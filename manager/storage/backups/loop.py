@@ -6,7 +6,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.volume import Obstacle, Protection
-from pyswarm.common.volume_settings import MAX_DEFAULT_BACKUP_BYTES
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import defaults, records
 from pyswarm.manager.storage.stores.choice import has_other_host, is_elsewhere, stores_of

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pyswarm.common.types.backup import Backup, PruneOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence, Set
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from pyswarm.common.reboots import is_retiring
+from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeRole
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository

@@ -14,11 +14,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.stop_reasons import HELD
+from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
@@ -27,7 +27,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.resources.volumes.claims import put_volume
 from pyswarm.manager.resources.volumes.copies import copies_of, removal_command
 from pyswarm.manager.resources.volumes.groups import group_of

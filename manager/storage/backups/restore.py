@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
@@ -18,8 +18,8 @@ from pyswarm.common.types.backup_store import Repository, RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import RemovedVolume, Replacement, RestoreState, VolumeSettings
-from pyswarm.common.volume_epochs import epoch_label, successor_epoch
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.epochs import epoch_label, successor_epoch
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes.claims import with_history
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.mounts import volume_id

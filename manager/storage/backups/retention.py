@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.backup_retention import kept_times
+from pyswarm.common.backups.retention import kept_times
 from pyswarm.common.types import EPOCH, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.manager.storage.backups import defaults, records

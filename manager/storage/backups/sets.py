@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, BackupResult, Survey
 from pyswarm.common.types.volume import ExceededPause, Obstacle
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.resources.volumes.writers import joined, writers_of
 from pyswarm.manager.storage.backups import defaults

@@ -4,13 +4,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.text import one_line
 from pyswarm.common.types.backup import Backup, BackupState, CheckOrder, ReadOrder
 from pyswarm.common.types.backup_store import RepositoryAccess
 from pyswarm.common.types.operation import Operation, OperationSpec
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.storage.backups import damage, records
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait

@@ -16,7 +16,7 @@ from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.replication import FailoverPlan, FailoverVolume
 from pyswarm.common.types.synchronous import Intent
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.copies import has_current_standby, newest_copy, volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, group_of, why_left_behind

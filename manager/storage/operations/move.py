@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
-from pyswarm.common.stop_reasons import HELD
+from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, Task, TaskState, Volume
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.synchronous import Intent
-from pyswarm.common.volume_names import is_path, on_host
-from pyswarm.common.volume_settings import BTRFS
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.mounts import innermost

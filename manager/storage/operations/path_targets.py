@@ -7,17 +7,17 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import OutdatedCopy
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.resources.volumes.outdated import (
     MAX_REMEMBERED,
     forget_copy,

@@ -9,11 +9,11 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, NotFound
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Volume
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.operations import steps
 from pyswarm.manager.storage.operations.steps import Order, Run, Wait

@@ -7,11 +7,11 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition, LimitReached
 from pyswarm.common.ids import new_id
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Node
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.store.state import Transaction, View

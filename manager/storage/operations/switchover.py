@@ -9,11 +9,11 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.sizes import human_bytes
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.synchronous import Intent, Synchronous
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.resources.volumes.copies import has_current_standby, volume_ref
 from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
 from pyswarm.manager.storage.operations.steps import Wait, running_on

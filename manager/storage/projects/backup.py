@@ -2,15 +2,15 @@
 
 from collections.abc import Sequence
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Survey
 from pyswarm.common.types.operation import OperationSpec
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData
 from pyswarm.common.types.volume import Obstacle
-from pyswarm.common.volume_settings import has_snapshots
+from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.backups import create, defaults, records, sets
 from pyswarm.manager.storage.backups.protection import of_present_data

@@ -8,7 +8,7 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.copies import Copy
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.storage.backups import records, replacement

@@ -6,7 +6,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.project_data import Part
 from pyswarm.common.types.replacement import KEPT_INFIX
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.stranded import hostname_of
 from pyswarm.manager.storage.backups import records

@@ -8,7 +8,7 @@ from pyswarm.common.docker.templates import has_template
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.volume_epochs import successor_epoch
+from pyswarm.common.volumes.epochs import successor_epoch
 from pyswarm.manager.resources.volumes.groups import Group
 from pyswarm.manager.resources.volumes.mounts import volume_id
 from pyswarm.manager.resources.volumes.outdated import with_own_copy

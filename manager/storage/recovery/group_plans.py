@@ -14,8 +14,8 @@ from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import Obstacle, RestoreState
-from pyswarm.common.volume_names import is_path, on_host
-from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volumes.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
 from pyswarm.manager.resources.volumes.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volumes.mounts import volume_id

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
-from pyswarm.common.engine_support import needs_of, refusal
-from pyswarm.common.stop_reasons import NOT_RESTARTED
+from pyswarm.common.nodes.engine_support import needs_of, refusal
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan

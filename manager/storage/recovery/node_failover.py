@@ -17,7 +17,7 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import Task
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
-from pyswarm.common.volume_names import on_host
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.volumes.mounts import named_volumes, volume_id
 from pyswarm.manager.resources.volumes.stranded import is_gone
 from pyswarm.manager.storage.backups import records, restore

@@ -11,7 +11,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import Problem
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
-from pyswarm.common.volume_names import on_host, split_ref
+from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.resources.volumes.copies import recovery_command
 from pyswarm.manager.resources.volumes.groups import Group
 from pyswarm.manager.resources.volumes.stranded import hostname_of

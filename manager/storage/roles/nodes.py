@@ -2,13 +2,13 @@
 
 from collections.abc import Sequence
 
-from pyswarm.common import features
-from pyswarm.common.drbd_support import why_no_synchronous_volumes
-from pyswarm.common.node_formats import read_by
-from pyswarm.common.sizes import human_bytes
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 
 
 def standby_id(volume: Volume) -> str:

@@ -6,9 +6,9 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
 
-from pyswarm.common import features
-from pyswarm.common.node_formats import read_by
-from pyswarm.common.reboots import is_retiring
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, timestamp
 from pyswarm.common.types.replication import Replica
 from pyswarm.manager.resources.volumes import volume_id

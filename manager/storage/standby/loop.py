@@ -5,9 +5,9 @@ import asyncio
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock

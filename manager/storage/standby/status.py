@@ -4,12 +4,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.durations import go_duration
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.replication import StandbyStatus
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.sync_status import Condition, SyncStatus
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.values.durations import go_duration
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.resources.volumes.copies import copies_of
 from pyswarm.manager.resources.volumes.groups import Groups
 from pyswarm.manager.resources.volumes.outdated import can_set_aside, is_overwritten

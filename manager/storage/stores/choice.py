@@ -5,9 +5,9 @@ import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotFound
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState
 from pyswarm.common.types.backup import Backup

@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.replication_network import REPLICATION_PORTS
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.types import TaskState, Volume
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.types.synchronous import Connection, Copy, Disk, Intent, Role, Stage

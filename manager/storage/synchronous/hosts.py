@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.reboots import is_retiring
+from pyswarm.common.nodes.reboots import is_retiring
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Volume
 from pyswarm.manager.resources.volumes import volume_id

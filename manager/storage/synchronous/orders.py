@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.replication_network import replication_addr
+from pyswarm.common.drbd.replication_network import replication_addr
 from pyswarm.common.types import Volume
 from pyswarm.common.types.synchronous import Disk, Role, Roles, Stage, Synchronous, SyncOrder, SyncReport
 from pyswarm.common.types.volume import RemovedStandby

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from pyswarm.common.replication_network import REPLICATION_PORTS
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Task, TaskState, Volume
 from pyswarm.common.types.notify import Notification
@@ -13,7 +13,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.status import Severity
 from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous, SyncReport
 from pyswarm.common.types.volume import RemovedNode
-from pyswarm.common.volume_settings import MAX_SIZE_BYTES
+from pyswarm.common.volumes.settings import MAX_SIZE_BYTES
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.groups import group_of
 from pyswarm.manager.resources.volumes.stopped import tasks_using

@@ -4,14 +4,14 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.docker.volume_drivers import local_options
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, LimitReached
-from pyswarm.common.node_formats import require_format
-from pyswarm.common.replication_network import REPLICATION_PORTS
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import own_options, with_options
+from pyswarm.common.volumes.settings import own_options, with_options
 from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import is_lost, remedies
 from pyswarm.manager.resources.volumes.groups import group_of, left_behind

@@ -6,8 +6,8 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.replication_network import REPLICATION_PORTS
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.types.synchronous import FenceAnswer, FenceRequest, SyncReport
 from pyswarm.manager.storage.synchronous.loop import SynchronousLoop

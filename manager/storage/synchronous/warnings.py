@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.types import Service, Volume, VolumeSpec
-from pyswarm.common.volume_settings import is_sync
+from pyswarm.common.volumes.settings import is_sync
 from pyswarm.manager.resources.volumes.claims import volumes_named
 from pyswarm.manager.resources.volumes.copies import volume_ref
 from pyswarm.manager.resources.volumes.groups import group_of, next_task

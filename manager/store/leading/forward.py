@@ -12,8 +12,8 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from pyswarm.common.compatibility.formats import is_marked
 from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, OutcomeUnknown, PyswarmError
-from pyswarm.common.formats import is_marked
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import origin_metadata
 from pyswarm.common.security.tls import TLSIdentity

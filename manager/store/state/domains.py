@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
-from pyswarm.common.domains import PROXY_PORTS
+from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.types import Domain, PortConfig, Service
 from pyswarm.manager.store.state.entry import Outcome
 from pyswarm.manager.store.state.view import View

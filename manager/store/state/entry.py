@@ -17,8 +17,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import NewerRelease
-from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline

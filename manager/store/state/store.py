@@ -11,8 +11,8 @@ from typing import TypeVar
 
 import msgspec
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import Unavailable, error_from_code
-from pyswarm.common.formats import NEWEST_FORMAT
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger

@@ -8,9 +8,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import Any, ClassVar, Generic, TypeVar
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import InvalidArgument, NotFound
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import Config, Node, Secret, Service, Task, TaskSpec, Volume, VolumeClaim
 from pyswarm.manager.store.state.entry import Stored
 from pyswarm.manager.store.state.naming import name_of

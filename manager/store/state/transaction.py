@@ -5,8 +5,8 @@ from datetime import datetime
 
 import msgspec
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, UpdateOutOfSequence
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import Node, Service, Task, Version
 from pyswarm.manager.store.state.entry import ObjectChange, Stored, TransactionRecord, encode_object, kind_of
 from pyswarm.manager.store.state.naming import has_unique_name, name_of, taken_message

@@ -4,7 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from typing import cast
 
-from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types import Cluster, Config, Network, Secret
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.baseline import Baseline

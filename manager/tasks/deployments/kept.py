@@ -9,7 +9,7 @@ from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.labels import HOST_LABEL, IMAGE_VOLUMES_LABEL, PORTS_ALLOW_LABEL, PROTECTION_LABELS
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
-from pyswarm.common.domains import labels_of
+from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
 

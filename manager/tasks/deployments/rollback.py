@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.secret_versions import split_name, version_id
 from pyswarm.common.docker.secrets_configs import FileKind, file_uses
-from pyswarm.common.domains import PROXY_PORTS, read_spec
+from pyswarm.common.domains.labels import PROXY_PORTS, read_spec
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import Service, ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, FileStep, RollbackPlan, ServiceStep

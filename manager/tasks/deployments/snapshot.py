@@ -10,7 +10,7 @@ from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, ONE_OFF_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.docker.secrets_configs import FileKind, FileUse, file_uses, key_of
-from pyswarm.common.domains import labels_of
+from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
 from pyswarm.common.types.deployment import DeploymentFile, DeploymentSpec
 from pyswarm.manager.access.users.visibility import stack_of

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.types import Network, NetworkTransport, Task, TaskState
 from pyswarm.manager.access.registries import awaits_image, with_login
 from pyswarm.manager.store.state import View

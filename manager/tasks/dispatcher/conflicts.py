@@ -9,9 +9,9 @@ Nothing is stored. A refused daemon reports itself until it is reset, so a new l
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NodeConflict, PyswarmError
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import NodeRemoved, PermissionDenied, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock

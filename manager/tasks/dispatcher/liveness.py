@@ -23,7 +23,7 @@ from enum import Enum, auto
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.node_formats import PLUGIN_TYPE
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.security.credentials import as_reported
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeState, NodeStatus
 from pyswarm.common.types.node import SUSPECT_MESSAGE

@@ -5,9 +5,9 @@ Private keys and the hashes of passwords go only to hosts that run the proxy.
 
 from dataclasses import dataclass, field
 
-from pyswarm.common import features
-from pyswarm.common.domains import may_run_proxy
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.domains.labels import may_run_proxy
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import CertifiedKey
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings

@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from ipaddress import AddressValueError, IPv4Address
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.node_formats import require_format
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
 from pyswarm.manager.nodes.nat import public_addr

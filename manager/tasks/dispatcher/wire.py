@@ -30,7 +30,7 @@ from pyswarm.common.types.node import (
     PluginDescription,
     VolumeSpace,
 )
-from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
+from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES, VOLUME_NAME
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest
 from pyswarm.manager.resources.allocator.subnets import MAX_MTU, MIN_MTU, SHORTEST_PREFIX
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange

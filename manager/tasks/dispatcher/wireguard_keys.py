@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.network.wireguard import PUBLIC_KEY
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeDescription
-from pyswarm.common.wireguard import PUBLIC_KEY
 
 
 def checked_key(key: str) -> str:

@@ -28,7 +28,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from pyswarm.common.fence import Fence
+from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, TaskState
 from pyswarm.common.types.proxy import AWAITED_MARK, URGENT_MARK

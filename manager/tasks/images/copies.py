@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import is_key
 from pyswarm.common.errors import NotFound, PyswarmError, Unavailable

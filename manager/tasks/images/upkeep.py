@@ -6,10 +6,10 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import PROJECT_LABEL
-from pyswarm.common.node_formats import read_by
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageArrival, Node, NodeState, RegistryAuth, Service, Task, TaskState, Volume
 from pyswarm.common.types.deployment import Deployment

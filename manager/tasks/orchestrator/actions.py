@@ -4,8 +4,8 @@ from typing import Final
 
 import msgspec
 
-from pyswarm.common import stop_reasons
 from pyswarm.common.docker.secrets_configs import FileKey
+from pyswarm.common.services import stop_reasons
 from pyswarm.common.types import DomainTarget, JobStatus, Service, Task, TaskState, UpdateStatus
 from pyswarm.common.types.task import MADE_BY_UPDATE
 

@@ -9,10 +9,10 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
+from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions

@@ -5,7 +5,7 @@ These steps come before all others of the service, and do not ask its restart po
 
 from collections.abc import Iterator, Sequence
 
-from pyswarm.common.stop_reasons import NETWORK_ENDED
+from pyswarm.common.services.stop_reasons import NETWORK_ENDED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.resources.volumes.sidecars import has_network
 from pyswarm.manager.tasks.orchestrator import actions as act

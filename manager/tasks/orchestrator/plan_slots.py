@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 
-from pyswarm.common.durations import go_duration
 from pyswarm.common.types import (
     EPOCH,
     SECOND_NS,
@@ -16,6 +15,7 @@ from pyswarm.common.types import (
     TaskState,
     timestamp,
 )
+from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.resources.volumes.mounts import finds_data
 from pyswarm.manager.store.state.taskhistory import told_to_end_at
 from pyswarm.manager.tasks.orchestrator import actions as act

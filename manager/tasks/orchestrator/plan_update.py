@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from pyswarm.common.docker.labels import AUTO
 from pyswarm.common.docker.update_order import is_server, rollback_order, update_order, why_exclusive
-from pyswarm.common.durations import go_duration
 from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, timestamp
 from pyswarm.common.types.task import MADE_BY_REBALANCE
+from pyswarm.common.values.durations import go_duration
 from pyswarm.manager.store.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback

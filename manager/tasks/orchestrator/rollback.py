@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains import kept_by_rollback
+from pyswarm.common.domains.labels import kept_by_rollback
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState

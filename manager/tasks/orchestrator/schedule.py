@@ -8,7 +8,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.schedules import read_schedule
+from pyswarm.common.services.schedules import read_schedule
 from pyswarm.common.types import JobStatus, Service, ServiceSpec, Version
 from pyswarm.common.types.service import ScheduleStatus
 

@@ -2,9 +2,9 @@
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.node_formats import require_format
 from pyswarm.common.types import NodeState, Service, Task, TaskState
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import MADE_BY_REBALANCE

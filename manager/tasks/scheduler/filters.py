@@ -3,13 +3,13 @@
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.architecture import architecture
-from pyswarm.common.drbd_support import why_no_synchronous_volumes
-from pyswarm.common.engine_support import EngineNeeds, refusal
-from pyswarm.common.node_formats import read_by
+from pyswarm.common.drbd.support import why_no_synchronous_volumes
+from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
-from pyswarm.common.volume_settings import FILE_SYSTEM_PACKAGES
+from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.resources.volumes.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from pyswarm.common.stop_reasons import AWAITS_NETWORK
+from pyswarm.common.services.stop_reasons import AWAITS_NETWORK
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.resources.volumes.sidecars import has_network, same_stack, why_no_owner
 

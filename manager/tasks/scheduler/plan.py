@@ -18,7 +18,7 @@ from contextlib import nullcontext
 
 import msgspec
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy

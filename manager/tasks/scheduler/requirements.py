@@ -8,12 +8,12 @@ from collections.abc import Container, Mapping
 
 import msgspec
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import format_for
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL
 from pyswarm.common.docker.secrets_configs import FileKey
-from pyswarm.common.engine_support import EngineNeeds, needs_of
-from pyswarm.common.node_formats import format_for
-from pyswarm.common.published_ports import restricted_host_ports
+from pyswarm.common.nodes.engine_support import EngineNeeds, needs_of
+from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import NetworkTransport, Platform, Task
 from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec

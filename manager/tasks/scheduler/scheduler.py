@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.node_formats import templated
 from pyswarm.common.docker.secrets_configs import FileKey
-from pyswarm.common.node_formats import templated
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
+from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Cluster, Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy

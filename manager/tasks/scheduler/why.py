@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.drbd_support import why_no_synchronous_volumes
-from pyswarm.common.engine_support import refusal
-from pyswarm.common.sizes import human_bytes
-from pyswarm.common.stop_reasons import HELD
+from pyswarm.common.drbd.support import why_no_synchronous_volumes
+from pyswarm.common.nodes.engine_support import refusal
+from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
+from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.resources.allocator.transports import why_no_wireguard
 from pyswarm.manager.resources.volumes.groups import Group
 from pyswarm.manager.tasks.scheduler.filters import (

@@ -9,7 +9,7 @@ admin, and only reported.
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-from pyswarm.common.replication_network import REPLICATION_PORTS
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.firewall.rules import Action, BaseChain, Hook, Packet, Rule, address, drops, may_drop
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, bridge_name

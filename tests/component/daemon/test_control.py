@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.fake_node import FakeNode
 
-from pyswarm.common.node_control import JoinOptions, NodeInfo
+from pyswarm.common.nodes.control import JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.daemon.controlserver import serve_node_control
 from pyswarm.gateway.node_client import NodeClient

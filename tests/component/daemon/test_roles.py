@@ -13,7 +13,7 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.daemon.hostsettings import Defaults, HostSettings
 from pyswarm.daemon.managerlock import ManagerLock
 from pyswarm.daemon.membership.former_nodes import proofs_for

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from support.gateway_fakes import FakeNode, run
 from support.managers import eventually
 
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.listener import bind_socket
 from pyswarm.daemon.controlserver import serve_node_control

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm, read_to_end
 from support.gateway_fakes import PATH, FakeControl, Rig, run, running_gateway
 
-from pyswarm.common.disk_error import disk_error
 from pyswarm.common.errors import Leaderless, PyswarmError, Unavailable
+from pyswarm.common.nodes.disk_error import disk_error
 from pyswarm.common.types import UpdateStatus
 
 SERVER = ("busybox:latest", "httpd", "-f", "-p", "80", "-h", "/www")

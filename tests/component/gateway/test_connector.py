@@ -5,7 +5,7 @@ from pathlib import Path
 from support.pki import Pki
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.node_control import NodeInfo
+from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.gateway.connector import RETIRE_S, ManagerConnector

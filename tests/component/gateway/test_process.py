@@ -16,7 +16,7 @@ from support.gateway_fakes import FakeNode, run
 from support.pki import Pki
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable, WrongMembership
-from pyswarm.common.node_control import InitOptions, JoinOptions, NodeInfo
+from pyswarm.common.nodes.control import InitOptions, JoinOptions, NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.listener import bind_socket

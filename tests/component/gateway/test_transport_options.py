@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.clients import docker, pyswarm
 from support.user_api import UserApi, serving_users
 
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.manager.nodes.nat import with_public_addr
 from pyswarm.manager.store.state import Transaction

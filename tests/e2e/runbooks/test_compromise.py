@@ -9,7 +9,7 @@ from support.env import wait_until
 from support.runbook import Runbook
 from support.volume_commands import inside, pyswarm, refused
 
-from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.tls import TLSIdentity

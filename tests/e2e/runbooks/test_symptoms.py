@@ -7,7 +7,7 @@ from support.pki import expired
 from support.runbook import Runbook
 from support.volume_commands import pyswarm
 
-from pyswarm.common.backup_file import decode_backup
+from pyswarm.common.backups.swarm_file import decode_backup
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.membership.restore import state_of

@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
-from pyswarm.common.volume_names import is_path, on_host, split_ref
+from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.manager.storage.backups import records
 from pyswarm.manager.storage.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S

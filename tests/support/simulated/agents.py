@@ -16,7 +16,7 @@ from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, ti
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import JobOrder, JobStatus
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.common.volume_epochs import epoch_label
+from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.store.state import Event, Store, View

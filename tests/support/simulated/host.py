@@ -13,7 +13,7 @@ from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import VolumeUsage
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.names import is_path
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
 Data = tuple[int, ...]

@@ -37,8 +37,8 @@ from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.replication import Replica, ReplicaOrder
-from pyswarm.common.volume_epochs import restored_replica
-from pyswarm.common.volume_names import is_path
+from pyswarm.common.volumes.epochs import restored_replica
+from pyswarm.common.volumes.names import is_path
 from support.simulated.host import Data, Directory, Host, Standby, origin_of
 
 

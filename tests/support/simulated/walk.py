@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pyswarm.common.types import NodeAvailability, Task, Volume
-from pyswarm.common.volume_names import is_path, on_host
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.resources.volumes.copies import is_lost
 from pyswarm.manager.storage.operations.steps import unfinished
 from pyswarm.manager.storage.standby import rounds

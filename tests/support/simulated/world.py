@@ -20,10 +20,10 @@ from pyswarm.cli.deploy.waiting import watch
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common import ids
-from pyswarm.common.drbd_support import DrbdSupport, with_drbd_support
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import NotLeader
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.node_proof import sign_proof
 from pyswarm.common.types import (

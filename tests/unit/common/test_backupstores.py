@@ -13,8 +13,8 @@ from pyswarm.common.backupstores.requests import FileType, Request, authorize, e
 from pyswarm.common.backupstores.rest import parse_request
 from pyswarm.common.backupstores.s3_settings import S3Location, parse_credentials, parse_s3_url
 from pyswarm.common.backupstores.swarm_backups import kept_since, outdated, save, saved_times
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
-from pyswarm.common.formats import format_of
 from pyswarm.common.security import encrypted_backup
 from pyswarm.common.types import Cluster
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, RepositoryAccess, S3Credentials

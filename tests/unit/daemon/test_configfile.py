@@ -7,7 +7,7 @@ import pytest
 from support.pki import Pki
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.node_control import InitOptions, JoinOptions
+from pyswarm.common.nodes.control import InitOptions, JoinOptions
 from pyswarm.daemon.hostsettings import Defaults
 from pyswarm.daemon.options import Options, options_of, parse_args
 

@@ -5,7 +5,7 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.drbd_support import DrbdSupport
+from pyswarm.common.drbd.support import DrbdSupport
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.daemon.doctor import __main__ as program
 from pyswarm.daemon.doctor.diagnosis import diagnose

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.daemon.membership.new_cluster import rescued_membership
 from pyswarm.daemon.state import Membership
 

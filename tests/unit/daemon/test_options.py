@@ -3,7 +3,7 @@
 import pytest
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.host_addresses import HostAddress, candidates
+from pyswarm.common.network.host_addresses import HostAddress, candidates
 from pyswarm.common.types import HostRoute
 from pyswarm.daemon.addresses import (
     check_listen_addr,

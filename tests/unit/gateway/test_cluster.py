@@ -7,7 +7,7 @@ import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import NotAManager
-from pyswarm.common.node_control import NodeControl, NodeInfo
+from pyswarm.common.nodes.control import NodeControl, NodeInfo
 from pyswarm.gateway.cluster import KNOWN_FOR_S, ClusterAccess
 
 MANAGER = NodeInfo(local_state="active", role="manager")

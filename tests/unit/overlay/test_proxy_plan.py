@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyswarm.common.domains import parse_domains
+from pyswarm.common.domains.labels import parse_domains
 from pyswarm.common.types import Domain, DomainOptions
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.etcd.model import Synced

@@ -137,7 +137,7 @@ def _options(text: str) -> dict[str, str]:
         return {}
     # Only now, as the stored types make a command start slower.
     from pyswarm.common.types.volume import VolumeSettings
-    from pyswarm.common.volume_settings import with_options
+    from pyswarm.common.volumes.settings import with_options
 
     words = [word.partition("=") for word in text.split()]
     if not words or any(name not in _SETTINGS or not value for name, _, value in words):

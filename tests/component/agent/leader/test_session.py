@@ -20,7 +20,7 @@ from pyswarm.common.errors import (
     OutcomeUnknown,
     Unavailable,
 )
-from pyswarm.common.node_control import AttachOptions
+from pyswarm.common.nodes.control import AttachOptions
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import TaskState
 

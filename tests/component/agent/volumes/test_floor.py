@@ -12,7 +12,7 @@ from pyswarm.agent.volumes.local.space import floor_bytes_of
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.volume_settings import GIB
+from pyswarm.common.volumes.settings import GIB
 
 
 @pytest.mark.parametrize(

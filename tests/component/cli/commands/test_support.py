@@ -20,7 +20,7 @@ from support.user_api import UserApi, serving_users
 from pyswarm.agent.leader.queries import QueryFeed
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import NoDaemon
-from pyswarm.common.host_report import collect_report, files_in
+from pyswarm.common.nodes.host_report import collect_report, files_in
 from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.store.state import Transaction
 from pyswarm.proto import queries

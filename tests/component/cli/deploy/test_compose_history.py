@@ -17,10 +17,10 @@ from support.programs import run
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history import lock
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import file_uses
-from pyswarm.common.domains import protection_of
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.domains.labels import protection_of
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.manager.control.projects import locks
 from pyswarm.manager.store.state import Transaction

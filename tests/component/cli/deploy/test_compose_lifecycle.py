@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from support.compose_swarm import ComposeSwarm, compose_swarm
 from support.raft_cluster import eventually
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HAS_SIDECARS_LABEL
-from pyswarm.common.node_formats import with_format
 from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.store.state import Transaction
 

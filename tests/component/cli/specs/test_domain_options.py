@@ -16,8 +16,8 @@ from support.htpasswd import BCRYPT
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.domains import require_protection, warn_if_not_served
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import DomainOptions, DomainTarget, NodeDescription
 from pyswarm.common.types.domain_status import Listener
 from pyswarm.manager.nodes.queries import QueryBroker

@@ -10,7 +10,7 @@ from support.cfssl import Cfssl, running_cfssl
 from support.pki import Pki
 
 from pyswarm.common.errors import InvalidArgument, Unavailable
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import root_digest, token_digest
 from pyswarm.common.security.tls import TLSIdentity

@@ -14,7 +14,7 @@ from pyswarm.agent.leader.session import LeaderSession
 from pyswarm.agent.metrics import AgentMetrics
 from pyswarm.agent.tasks.reports import StatusReports
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.credentials import credentials_in, with_credentials

@@ -13,9 +13,9 @@ from support.state_objects import add, service
 from support.store import local_store
 
 from pyswarm.agent.engine import ContainerInfo
-from pyswarm.common.backup_file import Backup, decode_backup, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, decode_backup, encode_backup
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, VolumeInfo
 from pyswarm.common.types import Volume as KeptVolume

@@ -9,10 +9,10 @@ from support.etcd_lab import free_port
 from support.mesh_plans import desired, endpoint, state
 from support.store import local_store
 
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_control import InitOptions
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeState, NodeStatus
 from pyswarm.daemon.membership import join_client

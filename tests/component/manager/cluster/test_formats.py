@@ -10,9 +10,9 @@ from support.state_objects import add, service
 from support.store import LocalProposer
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, NotLeader
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     Config,

@@ -11,7 +11,7 @@ from support.etcd_lab import free_port
 from support.store import local_store
 
 from pyswarm.common.errors import FailedPrecondition, OutcomeUnknown, PermissionDenied, Unavailable
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.types import (

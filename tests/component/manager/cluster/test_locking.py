@@ -11,9 +11,9 @@ from support.raft_cluster import Network, Sender, eventually
 from support.readable import content_of, readable
 from support.state_objects import add
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.errors import InvalidArgument, SwarmLocked, WrongUnlockKey
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.security.unlock_key import unlock_key_text

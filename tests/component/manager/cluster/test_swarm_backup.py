@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from support.gateway_fakes import FakeControl, Rig, run, running_gateway
 
-from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
 from pyswarm.common.errors import Leaderless, Unavailable
 from pyswarm.common.types import User
 

@@ -11,10 +11,10 @@ from support.htpasswd import BCRYPT, MD5
 from support.own_certificates import certificate_pem, new_key, own_certificate
 from support.stack_world import Response, StackWorld, file_spec, labels, stack_world
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Domain, HttpsSettings, NodeDescription, NodeState, NodeStatus, UpdateStatus
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.tasks.orchestrator.actions import RollBack

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from support.control import service_spec
 from support.managers import RaftSeat, Seat, TestCluster, eventually, running_cluster
 
+from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import (
     AlreadyExists,
     FailedPrecondition,
@@ -21,7 +22,6 @@ from pyswarm.common.errors import (
     Unavailable,
     UpdateOutOfSequence,
 )
-from pyswarm.common.formats import encode_spec
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import (

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 from support.stack_world import StackWorld, stack_world
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeState, NodeStatus, ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from support.own_certificates import own_certificate
 from support.stack_world import StackWorld, file_spec, labels, stack_world
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.node_formats import with_format
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 
 ALL = "*.a.test"

@@ -8,7 +8,7 @@ import pytest
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Volume
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeDescription, Volume
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import Obstacle

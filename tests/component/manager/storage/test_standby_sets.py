@@ -10,8 +10,8 @@ from support.simulated.host import Host
 from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.replication import ReplicaOrder
 

@@ -10,7 +10,7 @@ from support.simulated.host import Data, Directory, Host
 from support.simulated.model import Model
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Cluster, Task, Volume, VolumeClaim, timestamp
 from pyswarm.common.types.volume import RemovedVolume, TaskVolume

@@ -9,7 +9,7 @@ import pytest
 from support.simulated.host import Host
 from support.synchronous_user import NAME, SIZED, SYNC, User, synchronous_user
 
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.sync_status import Condition

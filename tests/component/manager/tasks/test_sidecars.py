@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from support.moving_hosts import Hosts
 from support.swarm import service_spec
 
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import format_for, with_format
 from pyswarm.common.docker.labels import DOMAIN_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_formats import format_for, with_format
 from pyswarm.common.types import (
     HostOptions,
     NetworkAttachmentConfig,

@@ -11,7 +11,7 @@ from pyswarm.agent.engine.config import container_config
 from pyswarm.agent.engine.discarded import discarded
 from pyswarm.agent.engine.versions import EngineTooOld, check_engine
 from pyswarm.agent.network.dataplane import local
-from pyswarm.common.engine_support import unsupported_message
+from pyswarm.common.nodes.engine_support import unsupported_message
 from pyswarm.common.types import (
     ContainerSpec,
     Limit,

@@ -8,8 +8,8 @@ import pytest
 
 from pyswarm.agent.engine.container_info import info_of
 from pyswarm.agent.tasks.traits import traits_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, TaskStatus
 from pyswarm.common.types.task import ContainerTraits
 from pyswarm.manager.store.state import entry

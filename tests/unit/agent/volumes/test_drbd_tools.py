@@ -12,7 +12,7 @@ from pyswarm.agent.volumes.drbd.tools import Drbd, metadata_bytes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed
 from pyswarm.common.types.synchronous import Connection, Disk, Role
-from pyswarm.common.volume_settings import GIB, MIB
+from pyswarm.common.volumes.settings import GIB, MIB
 
 FIRST, PEER = "pyswarm-u1", "pyswarm-u1b"
 PRIMARY, SECONDARY = Role.PRIMARY, Role.SECONDARY

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from pyswarm.cli.api.types import objects, specs
 from pyswarm.common import types as stored
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, STACK_LABEL
 from pyswarm.common.docker.secret_versions import version_id
-from pyswarm.common.node_formats import PLUGIN_TYPE
 from pyswarm.common.types.volume import VolumeInfo
 from pyswarm.gateway.docker_json import service_views, views
 from pyswarm.gateway.docker_json.certificates import _tls_info

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.log_stream import LogLines
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, SYSTEM, frame
-from pyswarm.common.moments import parse_moment
+from pyswarm.common.values.moments import parse_moment
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 
 from pyswarm.cli.commands.backup.single_file import unwrapping
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.volume_archive import ArchivedVolume, header
+from pyswarm.common.volumes.archive import ArchivedVolume, header
 
 
 def _archive(name: str, content: bytes | None) -> bytes:

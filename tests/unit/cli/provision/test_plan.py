@@ -4,7 +4,7 @@ import pytest
 from support.provision import host, member, node
 
 from pyswarm.cli.provision import plan
-from pyswarm.common.host_addresses import HostAddress
+from pyswarm.common.network.host_addresses import HostAddress
 
 
 def test_the_number_of_managers_is_odd_and_at_most_five() -> None:

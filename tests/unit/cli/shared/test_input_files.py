@@ -14,7 +14,7 @@ from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file, read_input
 from pyswarm.cli.shared.key_values import environment_files
-from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
 from pyswarm.common.security import encrypted_backup
 
 HEAD = Head(cluster_id="c1", release="0.2", made_at_s=1.7e9, index=9, term=3, generation=1, state_bytes=5)

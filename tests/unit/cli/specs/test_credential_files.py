@@ -13,7 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.swarm.ca import parse_external_ca
 from pyswarm.cli.commands.swarm.lock import read_unlock_key
 from pyswarm.cli.main import root
-from pyswarm.common.backup_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security import encrypted_backup
 from pyswarm.gateway.auth.tls_listener import TLSFiles, server_context

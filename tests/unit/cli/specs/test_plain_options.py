@@ -13,8 +13,8 @@ from pyswarm.cli.composefile.stack.schema import SERVICE
 from pyswarm.cli.specs.flags import shared_options
 from pyswarm.cli.specs.spec import apply_shared
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.plain_options import PLAIN_OPTIONS, PlainOption
 from pyswarm.common.types import TaskSpec
+from pyswarm.common.values.plain_options import PLAIN_OPTIONS, PlainOption
 from pyswarm.manager.access.policy import permissions_of
 from pyswarm.manager.control.validate.host import check_host_options
 

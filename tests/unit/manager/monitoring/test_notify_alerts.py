@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common import features
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import EPOCH, Cluster, Node, NodeDescription, NodeState, NodeStatus, timestamp
 from pyswarm.common.types.notify import Alert, Notification, Notifications, NotifyTarget, Queued
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.baseline import Baseline
 from pyswarm.manager.store.state import entry
 

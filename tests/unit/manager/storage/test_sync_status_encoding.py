@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Task, Volume
 from pyswarm.common.types.base import EPOCH
 from pyswarm.common.types.replication import Replication

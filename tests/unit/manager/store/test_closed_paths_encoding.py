@@ -4,8 +4,8 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common import features
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import ClosedPath, Cluster, Domain
 from pyswarm.manager.store.state import entry
 

@@ -5,8 +5,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common import features
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Node, NodeDescription, Object, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.store.state import entry

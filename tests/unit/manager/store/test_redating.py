@@ -12,7 +12,7 @@ from support.simulated.virtual_time import VirtualLoop
 from support.store import local_store
 
 from pyswarm.common.backupstores.record_files import record_name
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Node, Volume, timestamp
 from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.store.leading.redating import RedatingLoop

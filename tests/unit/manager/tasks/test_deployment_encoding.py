@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import NetworkSpec, SecretSpec, ServiceSpec
 from pyswarm.common.types.deployment import (
     Deployment,

@@ -14,7 +14,7 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.errors import AlreadyExists, NotFound, OutcomeUnknown, PyswarmError
-from pyswarm.common.node_control import InitOptions
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import ClusterEvent, SecretSpec

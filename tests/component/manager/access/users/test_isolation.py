@@ -10,8 +10,8 @@ from support.stack_world import Response, StackWorld, file_spec, labels, stack_w
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
-from pyswarm.common.formats import format_of
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import (

@@ -14,10 +14,10 @@ from support.readable import content_of, readable
 from support.stack_world import stack_world
 from support.state_objects import add, service
 
-from pyswarm.common.backup_file import decode_backup, encode_backup
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_control import InitOptions
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.backups.swarm_file import decode_backup, encode_backup
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Domain, Endpoint, NodeAvailability, NodeDescription, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, HttpsKeys

@@ -8,9 +8,9 @@ from support.stack_world import MINE, stack_world
 from support.swarm import service_spec
 from support.volume_hosts import running
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import ResourceRequirements, Resources, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.hosts import Host, HostsQuery
 from pyswarm.common.types.service import Placement

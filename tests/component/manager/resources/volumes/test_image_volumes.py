@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 from support.swarm import Swarm, service_spec
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image_volumes import added_volumes, new_name
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, PROJECT_LABEL, STACK_LABEL
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import Service, ServiceSpec, Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import BackupSpec
 from pyswarm.common.types.volume import ImageMount

@@ -12,9 +12,9 @@ from support.control_calls import CONTEXT
 from support.rejoining_hosts import OLD, SETTLE_S, Hosts
 from support.swarm import service_spec
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import (
     NodeAvailability,
     Service,

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 from support.sized_volumes import sized_spec
 from support.swarm import Swarm
 
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import Service, ServiceSpec, Task, Volume
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.common.volume_settings import GIB
+from pyswarm.common.volumes.settings import GIB
 from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.resources.volumes import VolumeIndex, note_created
 from pyswarm.manager.store.state import Transaction

@@ -9,10 +9,10 @@ from support.sized_volumes import sized_spec
 from support.virtual_clock import VirtualClock
 from support.volume_hosts import running
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import User

@@ -13,8 +13,8 @@ from support.bind import KEY, READ_ONLY_KEY, SECRET, ZONE, Bind, bind
 from support.managers import eventually
 from support.stack_world import StackWorld, file_spec, labels, stack_world
 
-from pyswarm.common.formats import NEWEST_FORMAT
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, carry_out

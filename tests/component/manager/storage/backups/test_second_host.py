@@ -10,7 +10,7 @@ from support.simulated.host import Data, Host
 from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.types import NodeAvailability
 from pyswarm.common.types.backup import CheckOrder, CopyResult
 from pyswarm.common.types.node import VolumeSpace

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from support.moving_hosts import Hosts
 from support.swarm import service_spec
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import (
     Dependency,
     Node,

@@ -14,9 +14,9 @@ from support.job_hosts import JobCluster, running
 from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     NodeDescription,

@@ -7,8 +7,8 @@ from support import bare_agent
 from support.bare_agent import BareAgent, node
 from support.managers import TestCluster
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import format_of
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import NodeDescription, NodeRole
 from pyswarm.manager.cluster.overlaymap.entries import node_entry

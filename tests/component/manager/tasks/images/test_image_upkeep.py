@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine.imagestore import DiskSpace
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import ImageArrival, Node, NodeState, Service
 from pyswarm.common.types.deployment import Deployment, DeploymentSpec, DeploymentState
 from pyswarm.common.types.image import COMING, FAILED

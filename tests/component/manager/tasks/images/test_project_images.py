@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine import NoSuchImage
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image import name_in_store
 from pyswarm.common.docker.labels import PROJECT_LABEL
-from pyswarm.common.formats import format_of
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ImageFilter, Platform, Service, ServiceSpec, Task
 from pyswarm.common.types.node import NodeImage

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
+from pyswarm.common.compatibility.features import DOMAINS
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker import labels as label
 from pyswarm.common.docker.image_volumes import with_volumes
-from pyswarm.common.features import DOMAINS
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import (
     EndpointSpec,
     GlobalService,

@@ -11,9 +11,9 @@ from support.plans import mode_of
 from support.swarm import Swarm, service_spec
 from support.user import User
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import JobStatus, Placement, Service, ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import ScheduleStatus, ServiceStop
 from pyswarm.manager.monitoring.status.services import examine, service_problem

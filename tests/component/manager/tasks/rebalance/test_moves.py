@@ -9,10 +9,10 @@ from msgspec.structs import replace
 from support.swarm import SETTLE_S, Swarm, service_spec
 from support.user import User
 
+from pyswarm.common.compatibility.features import CONTAINER_TRAITS
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import EXPOSE_LABEL, PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.features import CONTAINER_TRAITS
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import GlobalService, Mount, NodeAvailability, Service, ServiceMode, Task, UpdateConfig
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import ContainerTraits

@@ -7,7 +7,7 @@ import pytest
 from support.mounted_project import template_of, translated
 
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.volume_settings import SETTINGS
+from pyswarm.common.volumes.settings import SETTINGS
 
 
 def mount_of(directory: Path, volume: dict[str, Any]) -> Any:

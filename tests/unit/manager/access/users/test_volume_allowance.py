@@ -8,7 +8,7 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.types import Node, Service, ServiceExtras, ServiceSpec, User, Volume, VolumeSpec, timestamp
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import GIB
+from pyswarm.common.volumes.settings import GIB
 from pyswarm.manager.access.users import check_object
 from pyswarm.manager.resources.volumes.managed import with_managed_mounts
 from pyswarm.manager.store.state import Transaction

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from support.status_world import node, status_of
 
 from pyswarm.cli.commands.status import status_lines
-from pyswarm.common.reboots import with_reboot_required
+from pyswarm.common.nodes.reboots import with_reboot_required
 from pyswarm.common.types import Node
 from pyswarm.manager.resources.zones.hosts import is_wanted
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from support.status_world import ago, failed, running, service, status_of, task, titles
 
 from pyswarm.common.docker.labels import SCHEDULE_LABEL
-from pyswarm.common.stop_reasons import NOT_RESTARTED
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import JobStatus, Service, TaskState, TaskStatus, Version
 from pyswarm.common.types.service import ReplicatedJob, ScheduleStatus, ServiceMode
 

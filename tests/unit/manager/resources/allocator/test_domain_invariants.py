@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import (
     EPOCH,
     Domain,

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, HttpsSettings
 from pyswarm.common.types.domain_certificate import (
     AcmeFailure,

@@ -7,7 +7,7 @@ from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
 from pyswarm.common.types import ServiceSpec, TaskSpec
 from pyswarm.common.types.service import Placement
-from pyswarm.common.volume_names import on_host, split_ref
+from pyswarm.common.volumes.names import on_host, split_ref
 from pyswarm.manager.resources.volumes.paths import recordable
 from pyswarm.manager.resources.volumes.pins import only_unpins
 

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from support.bind import KEY, SECRET
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import format_of
 from pyswarm.common.types import Domain, Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec

@@ -17,8 +17,8 @@ from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.keys import new_recovery_key, swarm_id
 from pyswarm.common.backupstores.record_files import encode_record, record_name
 from pyswarm.common.backupstores.requests import Request, execute
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.common.types.backup import Backup, BackupSpec, BackupState, Snapshot

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.backup import Backup, Snapshot
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "backup_copy_v5.hex"

@@ -8,7 +8,7 @@ from support.state_objects import add
 from support.store import local_store
 
 from pyswarm.common.backupstores.keys import new_recovery_key
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
     Cluster,

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.backup_retention import kept_times, parse_keep
+from pyswarm.common.backups.retention import kept_times, parse_keep
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import (
     ContainerSpec,
@@ -26,7 +26,7 @@ from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
-from pyswarm.common.volume_settings import with_options
+from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.resources.volumes import VolumeIndex
 from pyswarm.manager.resources.volumes.settings import check_settings
 from pyswarm.manager.storage.backups import records, retention, schedule

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,

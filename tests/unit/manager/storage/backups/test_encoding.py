@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras

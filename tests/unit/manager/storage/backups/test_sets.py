@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.backupstores.keys import new_recovery_key
 from pyswarm.common.backupstores.record_files import decode_record, encode_record
-from pyswarm.common.formats import format_of
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     Cluster,
     ClusterSpec,

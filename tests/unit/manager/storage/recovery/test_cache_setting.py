@@ -5,12 +5,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from pyswarm.common import features
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.formats import format_of
-from pyswarm.common.known_labels import label_warnings
+from pyswarm.common.services.known_labels import label_warnings
 from pyswarm.common.types.volume import Volume, VolumeSettings
-from pyswarm.common.volume_settings import with_options
+from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.resources.volumes.settings import check_settings
 from pyswarm.manager.store.state import entry
 from pyswarm.manager.store.state.view import LiveView

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from support.loss_world import backup, node, running, service, volume
 from support.status_world import NOW, ago, status_in, view_of
 
-from pyswarm.common.engine_support import with_lacking
+from pyswarm.common.nodes.engine_support import with_lacking
 from pyswarm.common.types import Cluster, Service, TaskState, User, VolumeClaim
 from pyswarm.common.types.backup_store import BackupStore, BackupStores
 from pyswarm.common.types.container import DeviceMapping, HostOptions

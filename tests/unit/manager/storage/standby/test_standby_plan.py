@@ -12,8 +12,8 @@ from support.store import local_store
 from support.virtual_clock import VirtualClock
 
 from pyswarm.cli.commands.volume.failover import consequences
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import (
     Node,
     NodeAvailability,
@@ -35,7 +35,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.container import ContainerSpec, Mount
 from pyswarm.common.types.replication import Replica, Replication
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.common.volume_settings import with_options
+from pyswarm.common.volumes.settings import with_options
 from pyswarm.manager.monitoring.events.changes import described
 from pyswarm.manager.resources.volumes import volume_id
 from pyswarm.manager.resources.volumes.settings import check_settings

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from support.state_objects import add
 from support.store import local_store
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NotFound
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
 from pyswarm.common.types.backup import Backup, Snapshot

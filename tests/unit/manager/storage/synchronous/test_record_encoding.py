@@ -5,7 +5,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous
 from pyswarm.common.types.volume import Volume

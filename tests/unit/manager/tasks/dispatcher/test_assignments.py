@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
-from pyswarm.common.node_formats import with_format
 from pyswarm.common.types import (
     Config,
     ConfigReference,

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from pyswarm.common.node_formats import read_by, with_format
+from pyswarm.common.compatibility.node_formats import read_by, with_format
 from pyswarm.common.types import (
     EngineDescription,
     Node,

@@ -10,9 +10,9 @@ from support.htpasswd import BCRYPT
 from support.store import local_store
 from support.virtual_clock import VirtualClock
 
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secret_versions import version_id
-from pyswarm.common.domains import PROXY_LABEL
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.types import (
     Cluster,
     Domain,

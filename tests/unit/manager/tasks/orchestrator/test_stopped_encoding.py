@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from pyswarm.common.formats import format_of
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.store.state import entry

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 from support.plans import planned
 
-from pyswarm.common.node_formats import with_format
+from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import (
     ConfigReference,
     ContainerSpec,

@@ -1,0 +1,110 @@
+"""Which format an object has: the highest that any field with a value needs. Pure.
+
+Managers of an earlier release would drop fields that they do not know, so they are not sent objects that have any:
+docs/design/raft.md, "Managers of two releases".
+"""
+
+from collections.abc import Callable
+from functools import cache
+from typing import Annotated, Any, TypeVar, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL, SCHEDULE_LABEL
+from pyswarm.common.domains.labels import labels_of, protection_of
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Object, ServiceSpec, Since
+
+T = TypeVar("T", bound=Object)
+
+#: The newest format that this release reads.
+NEWEST_FORMAT = 5
+
+#: MessagePack never uses this byte, so a reader that does not know its meaning here fails.
+_MARK = b"\xc1"
+
+
+def format_of(obj: Object) -> int:
+    """The format of an object; 1 is what the first release reads."""
+    read = _reader_of(type(obj))
+    return 1 if read is None else read(obj)
+
+
+@cache
+def _reader_of(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
+    """A function that tells the format of objects of this type; None if all of them have format 1. As it is called
+    for every change of a task, it looks only at the few fields that matter."""
+    marked: list[tuple[str, Since, Any]] = []
+    single: list[tuple[str, Callable[[Any], int]]] = []
+    several: list[tuple[str, Callable[[Any], int]]] = []
+    hints = get_type_hints(kind, include_extras=True)
+    for field in msgspec.structs.fields(kind):
+        hint = hints[field.name]
+        for since in (mark for mark in getattr(hint, "__metadata__", ()) if isinstance(mark, Since)):
+            has_factory = field.default_factory is not msgspec.NODEFAULT
+            marked.append((field.name, since, field.default_factory() if has_factory else field.default))
+        hint = get_args(hint)[0] if get_origin(hint) is Annotated else hint
+        for part in _structs_in(hint):
+            read_part = _reader_of(part)
+            if read_part is not None:
+                (several if get_origin(hint) is tuple else single).append((field.name, read_part))
+    if not marked and not single and not several:
+        return None
+
+    def read(obj: Any) -> int:
+        newest = 1
+        for name, since, default in marked:
+            value = getattr(obj, name)
+            if value != default and (since.when is None or since.when(value)):
+                newest = max(newest, since.format)
+        for name, read_part in single:
+            part = getattr(obj, name)
+            if part is not None:
+                newest = max(newest, read_part(part))
+        for name, read_part in several:
+            for part in getattr(obj, name):
+                newest = max(newest, read_part(part))
+        return newest
+
+    return read
+
+
+def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
+    """The struct types in a field's type: of an object, an optional one, or a tuple of objects of one type."""
+    if isinstance(hint, type) and issubclass(hint, msgspec.Struct):
+        return [hint]
+    return [found for part in getattr(hint, "__args__", ()) for found in _structs_in(part)]
+
+
+def encode_spec(spec: Object) -> bytes:
+    """Encodes a spec for a manager. One with new fields begins with a mark and its format, so that a manager that
+    would drop those fields refuses the whole spec."""
+    number = format_of(spec)
+    # Earlier releases would store these labels, and serve the domains and ports to everybody.
+    if isinstance(spec, ServiceSpec) and protection_of(spec):
+        number = max(number, features.DOMAIN_OPTIONS)
+    if isinstance(spec, ServiceSpec) and labels_of(spec).get(PORTS_ALLOW_LABEL):
+        number = max(number, features.RESTRICTED_PORTS)
+    # Release 0.3 would run this job at once.
+    if isinstance(spec, ServiceSpec) and SCHEDULE_LABEL in spec.labels:
+        number = max(number, features.SCHEDULED_JOBS)
+    return (b"" if number == 1 else _MARK + bytes([number])) + msgspec.msgpack.encode(spec)
+
+
+def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
+    """Decodes a spec for a manager that reads formats up to ``newest``. Raises FailedPrecondition for a newer one,
+    and msgspec.DecodeError for invalid data."""
+    if is_marked(data) and int.from_bytes(data[1:2]) > newest:
+        raise FailedPrecondition("this manager's release of pyswarm cannot do that: upgrade it")
+    return msgspec.msgpack.decode(spec_part(data), type=kind)
+
+
+def spec_part(data: bytes) -> bytes:
+    """The spec itself in what ``encode_spec`` made."""
+    return data[2:] if is_marked(data) else data
+
+
+def is_marked(data: bytes) -> bool:
+    """Whether ``encode_spec`` marked the data, as the spec has new fields."""
+    return data[:1] == _MARK

@@ -1,0 +1,1 @@
+"""What a host needs for DRBD, and the addresses between which it replicates."""

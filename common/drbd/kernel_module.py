@@ -1,0 +1,55 @@
+"""Finds DRBD's kernel module and tools on this host, and loads the module."""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from pyswarm.common.drbd.support import DrbdSupport
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system.programs import ProgramFailed, ProgramMissing, find_program, run_program
+
+#: Exists while the module is loaded.
+_STATUS_FILE = Path("/proc/drbd")
+_VERSION = re.compile(r"\d+\.\d+\.[\w.+-]+")
+
+
+async def find_drbd() -> DrbdSupport:
+    """Returns what this host has. Does not load the module, which reserves memory."""
+    has_tools = all(find_program(program) for program in ("drbdadm", "drbdsetup", "drbdmeta"))
+    return DrbdSupport(_version_in(_status()) or await module_version(os.uname().release), has_tools)
+
+
+async def module_version(kernel_release: str) -> str:
+    """Returns the version of the module that is installed for a kernel; empty if there is none."""
+    try:
+        return _version_in(await run_program("modinfo", "-k", kernel_release, "--field=version", "drbd"))
+    except (ProgramFailed, ProgramMissing):
+        return ""
+
+
+async def load_drbd() -> None:
+    """Loads the module unless it is loaded. Raises FailedPrecondition if this host cannot use DRBD."""
+    if error := (await find_drbd()).error:
+        raise FailedPrecondition(f"this host cannot use DRBD, as {error}")
+    # The daemon's unit may not load modules. systemd has a unit for that purpose.
+    for argv in (("modprobe", "drbd"), ("systemctl", "start", "modprobe@drbd.service")):
+        if not _status():
+            with suppress(ProgramFailed, ProgramMissing):
+                await run_program(*argv)
+    if not _status():
+        raise FailedPrecondition("the module drbd cannot be loaded: run 'modprobe drbd' on this host to see why")
+
+
+def _version_in(text: str) -> str:
+    found = _VERSION.search(text)
+    return found[0] if found else ""
+
+
+def _status() -> str:
+    """The first line has the module's version."""
+    try:
+        with _STATUS_FILE.open(errors="replace") as status:
+            return status.readline()
+    except FileNotFoundError:
+        return ""

@@ -1,0 +1,65 @@
+"""Whether a node can keep synchronous volumes, and what to install if not. Pure.
+
+Agents report it among their node's plugins. A field would be stored only once the swarm has something else of its
+format, and so be missing when the first synchronous volume is checked.
+"""
+
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
+from pyswarm.common.types import Node, NodeDescription, PluginDescription
+
+#: The series in Linux itself. DRBD 9 has other states and commands.
+SUPPORTED_SERIES: Final = "8.4"
+_MODULE_PREFIX, _TOOLS = "drbd-module-", "drbd-tools"
+
+
+class DrbdSupport(NamedTuple):
+    """What a host has of DRBD. ``module_version`` is empty without the module, which need not be loaded."""
+
+    module_version: str = ""
+    has_tools: bool = False
+
+    @property
+    def error(self) -> str:
+        """Why the host cannot use DRBD, and what to do; empty if it can."""
+        reasons = []
+        if not self.module_version:
+            reasons.append(
+                "its kernel has no module drbd: on Debian boot Debian's own kernel, and on Ubuntu run "
+                "'apt-get install linux-modules-extra-$(uname -r) linux-image-extra-virtual' (for a cloud's "
+                "kernel, the second package is named like linux-modules-extra-aws)"
+            )
+        elif not self.module_version.startswith(f"{SUPPORTED_SERIES}."):
+            reasons.append(
+                f"its module drbd has version {self.module_version}, and only {SUPPORTED_SERIES} is supported: "
+                "use the module that comes with the distribution's kernel, without drbd-dkms"
+            )
+        if not self.has_tools:
+            reasons.append("DRBD's tools are missing: run 'apt-get install --no-install-recommends drbd-utils'")
+        return "; ".join(reasons)
+
+
+def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> NodeDescription:
+    """Returns the description with what the node has of DRBD."""
+    names = [_MODULE_PREFIX + support.module_version] if support.module_version else []
+    names += [_TOOLS] if support.has_tools else []
+    own = (PluginDescription(type=PLUGIN_TYPE, name=name) for name in names)
+    return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
+
+
+def drbd_support(description: NodeDescription) -> DrbdSupport:
+    """Returns what a node has reported. Earlier releases report nothing."""
+    names = [plugin.name for plugin in description.engine.plugins if plugin.type == PLUGIN_TYPE]
+    versions = (name.removeprefix(_MODULE_PREFIX) for name in names if name.startswith(_MODULE_PREFIX))
+    return DrbdSupport(next(versions, ""), _TOOLS in names)
+
+
+def why_no_synchronous_volumes(node: Node) -> str:
+    """Returns why a node of this release cannot keep a synchronous volume, and what to do; empty if it can."""
+    description = node.description
+    if error := drbd_support(description).error:
+        return error
+    return f"replication needs WireGuard, but {description.wireguard_error}" if description.wireguard_error else ""

@@ -1,0 +1,160 @@
+"""Which options of a task an engine refuses or ignores on its host, and what to do about it. Pure.
+
+Agents report what their host lacks among their node's plugins, which managers of every release store. Earlier
+agents report nothing: they reject such a task themselves.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE, read_by
+from pyswarm.common.types import NodeDescription, PluginDescription, TaskSpec
+from pyswarm.common.types.container import BindOptions, HostOptions, Mount, TmpfsOptions, VolumeOptions
+
+Api = tuple[int, int]
+
+#: The options of a tmpfs that every engine takes.
+PLAIN_TMPFS_OPTION: Final = re.compile(r"(no)?exec|[ug]id=[0-9]+")
+
+_NO_OPTIONS = HostOptions()
+_LACKS_PREFIX, _CPUS_PREFIX = "no-", "cpus-"
+#: Short enough to be stored whole, and with numbers that make small sets.
+_CPU_LIST = re.compile(r"\d{1,4}(-\d{1,4})?(,\d{1,4}(-\d{1,4})?){0,99}", re.ASCII)
+_API = re.compile(r"(\d{1,4})\.(\d{1,4})", re.ASCII)
+
+#: For options that need a newer engine: the version of the API, and the first release that has it.
+_NEEDS_ENGINE: dict[str, tuple[Api, str]] = {
+    "health-start-interval": ((1, 44), "25.0"),
+    "bind-recursive=writable": ((1, 44), "25.0"),
+    "bind-recursive=readonly": ((1, 44), "25.0"),
+    "volume-subpath": ((1, 45), "26.0"),
+    "a tmpfs option": ((1, 46), "27.0"),
+}
+_USUAL_CAUSES = {
+    "limit-memory": "its memory cgroup is off; boot it with cgroup_enable=memory, or remove the limit",
+    "memory-swappiness": "cgroup v2 has no swappiness; remove it with --memory-swappiness -1",
+}
+#: What an engine with ``userns-remap`` refuses.
+NOT_WITH_USERNS: Final = ("privileged", "pid=host", "network=host")
+
+
+class EngineNeeds(NamedTuple):
+    """What a task asks of its engine that not every host has."""
+
+    options: tuple[str, ...] = ()
+    cpuset: str = ""
+    limit_nano_cpus: int = 0
+
+
+def needs_of(spec: TaskSpec) -> EngineNeeds:
+    """What tasks of ``spec`` need."""
+    return EngineNeeds(tuple(_options(spec)), spec.pyswarm.cpuset_cpus, spec.resources.limits.nano_cpus)
+
+
+def _options(spec: TaskSpec) -> Iterator[str]:
+    resources, container, host = spec.resources, spec.container_spec, spec.pyswarm
+    if resources.limits.nano_cpus:
+        yield "limit-cpu"
+    if resources.limits.memory_bytes:
+        yield "limit-memory"
+    if resources.swap_bytes is not None and resources.swap_bytes >= 0:
+        yield "memory-swap"
+    if resources.memory_swappiness is not None and resources.memory_swappiness >= 0:
+        yield "memory-swappiness"
+    if container.healthcheck is not None and container.healthcheck.start_interval_ns:
+        yield "health-start-interval"
+    if container.privileges.seccomp is not None and container.privileges.seccomp.mode == "custom":
+        yield "seccomp=custom"
+    if any(network.target == "host" for network in spec.networks):
+        yield "network=host"
+    for mount in container.mounts:
+        yield from _mount_options(mount)
+    if host != _NO_OPTIONS:
+        given = {
+            "blkio-weight": host.blkio_weight,
+            "cpu-shares": host.cpu_shares,
+            "cpuset-cpus": host.cpuset_cpus,
+            "device-read-bps": host.device_read_bps,
+            "device-read-iops": host.device_read_iops,
+            "device-write-bps": host.device_write_bps,
+            "device-write-iops": host.device_write_iops,
+            "memory-reservation": host.memory_reservation_bytes,
+            "pid=host": host.pid_mode == "host",
+            "privileged": host.privileged,
+        }
+        yield from (option for option, value in given.items() if value)
+
+
+def _mount_options(mount: Mount) -> Iterator[str]:
+    bind = mount.bind_options or BindOptions()
+    if bind.read_only_non_recursive:
+        yield "bind-recursive=writable"
+    if bind.read_only_force_recursive:
+        yield "bind-recursive=readonly"
+    if (mount.volume_options or VolumeOptions()).subpath:
+        yield "volume-subpath"
+    tmpfs = mount.tmpfs_options or TmpfsOptions()
+    if not all(PLAIN_TMPFS_OPTION.fullmatch("=".join(option)) for option in tmpfs.options):
+        yield "a tmpfs option"
+
+
+def with_lacking(description: NodeDescription, options: Iterable[str]) -> NodeDescription:
+    """Returns the description with the options that the host lacks."""
+    return _with_plugins(description, [_LACKS_PREFIX + option for option in options])
+
+
+def with_cpuset(description: NodeDescription, cpus: str) -> NodeDescription:
+    """Returns the description with the CPUs that a cpuset may name on the host, if they are known."""
+    return _with_plugins(description, [_CPUS_PREFIX + cpus] if _CPU_LIST.fullmatch(cpus) else [])
+
+
+def _with_plugins(description: NodeDescription, names: list[str]) -> NodeDescription:
+    own = (PluginDescription(type=PLUGIN_TYPE, name=name) for name in names)
+    return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
+
+
+def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
+    """Why a node cannot meet the needs, and what to do; empty if it can, as far as it has told."""
+    engine = description.engine
+    api = _API.fullmatch(engine.api_version)
+    if api and (found := too_old(needs, (int(api[1]), int(api[2])), engine.engine_version)):
+        return found
+    reported = {plugin.name for plugin in engine.plugins if plugin.type == PLUGIN_TYPE}
+    for option in needs.options:
+        if _LACKS_PREFIX + option in reported:
+            return unsupported_message([option])
+    cpus = next((name.removeprefix(_CPUS_PREFIX) for name in reported if name.startswith(_CPUS_PREFIX)), "")
+    if all(map(_CPU_LIST.fullmatch, (needs.cpuset, cpus))) and not _cpus_in(needs.cpuset) <= _cpus_in(cpus):
+        return f"this node has only the CPUs {cpus}; change --cpuset-cpus"
+    is_above = 0 < description.resources.nano_cpus < needs.limit_nano_cpus
+    if is_above and read_by(description) < features.LOWERED_CPU_LIMITS:
+        return "this node has fewer CPUs than the limit; upgrade pyswarm there, or lower --limit-cpu"
+    return ""
+
+
+def too_old(needs: EngineNeeds, api: Api, engine_version: str) -> str:
+    """Names the first option that needs a newer API than ``api``, which would ignore it; otherwise empty."""
+    for option in needs.options:
+        needed, release = _NEEDS_ENGINE.get(option, (api, ""))
+        if api < needed:
+            version = engine_version.partition("+")[0] or "an older one"
+            return f"{option} needs Docker Engine {release} or newer; this node has {version}"
+    return ""
+
+
+def unsupported_message(options: list[str]) -> str:
+    """Says that a node lacks ``options``, with the usual cause where there is one."""
+    if options[0] in NOT_WITH_USERNS:
+        return f"this node's engine refuses {', '.join(options)}, as it runs with userns-remap"
+    message = f"this node's kernel does not support {', '.join(options)}"
+    cause = next((cause for option, cause in _USUAL_CAUSES.items() if option in options), "")
+    return f"{message}: {cause}" if cause else message
+
+
+def _cpus_in(cpu_list: str) -> set[int]:
+    ranges = (part.partition("-") for part in cpu_list.split(","))
+    return {cpu for first, _, last in ranges for cpu in range(int(first), int(last or first) + 1)}

@@ -1,0 +1,78 @@
+"""The addresses at which clients and certificate authorities reach a node. Pure.
+
+A node reports those of its configuration, or else of its interfaces, among its plugins, which managers of every
+release store. Behind 1:1 NAT a host cannot see its public address, so ``swarm create`` records the one that SSH
+has used in a label.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from ipaddress import ip_address
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
+from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Node, NodeDescription, PluginDescription
+
+MAX_PUBLIC_ADDRS = 8
+_PREFIX = "public-"
+
+
+def parse_public_addr(text: str) -> str:
+    """Normalizes an address. Raises ValueError, whose text says what it must be."""
+    with suppress(ValueError):
+        addr = ip_address(text.strip())
+        if "%" not in text and not (addr.is_unspecified or addr.is_multicast):
+            return str(addr)
+    raise ValueError("must be an IPv4 or IPv6 address of the host")
+
+
+def check_public_addr_label(value: str) -> None:
+    """Raises InvalidArgument unless the value has only addresses, separated by commas."""
+    parts = _parts(value)
+    if len(parts) > MAX_PUBLIC_ADDRS:
+        raise InvalidArgument(f"the label {PUBLIC_ADDR_LABEL} may have at most {MAX_PUBLIC_ADDRS} addresses")
+    for part in parts:
+        try:
+            parse_public_addr(part)
+        except ValueError as exc:
+            raise InvalidArgument(f'invalid label {PUBLIC_ADDR_LABEL}: "{excerpt(part)}" {exc}') from exc
+
+
+def with_public_addrs(description: NodeDescription, addrs: Iterable[str]) -> NodeDescription:
+    """The description with the addresses that the host knows by itself."""
+    own = [PluginDescription(type=PLUGIN_TYPE, name=_PREFIX + addr) for addr in addrs][:MAX_PUBLIC_ADDRS]
+    return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
+
+
+def is_public_addr(plugin: PluginDescription) -> bool:
+    """Whether ``with_public_addrs`` has added the plugin."""
+    return plugin.type == PLUGIN_TYPE and plugin.name.startswith(_PREFIX)
+
+
+def public_addrs(node: Node) -> list[str]:
+    """The node's public addresses: IPv4 before IPv6, and the label's last, as it may be outdated."""
+    labelled = _parts(node.spec.labels.get(PUBLIC_ADDR_LABEL, ""))
+    reported = [
+        each.name.removeprefix(_PREFIX) for each in node.description.engine.plugins if is_public_addr(each)
+    ]
+    return sorted(dict.fromkeys(_valid([*reported, *labelled])), key=lambda addr: ":" in addr)
+
+
+def known_addrs(node: Node) -> set[str]:
+    """All addresses by which a DNS record may name the node."""
+    return {node.status.addr, node.underlay_addr, node.data_path_addr, *public_addrs(node)} - {""}
+
+
+def _parts(value: str) -> list[str]:
+    return [part for part in value.split(",") if part.strip()]
+
+
+def _valid(texts: Iterable[str]) -> Iterator[str]:
+    """Managers of earlier releases store any label, and a node may report anything."""
+    for text in texts:
+        with suppress(ValueError):
+            yield parse_public_addr(text)

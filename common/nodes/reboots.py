@@ -1,0 +1,36 @@
+"""Hosts that ask for a reboot, and nodes that are being rebooted. Pure."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
+from pyswarm.common.docker.labels import REBOOT_LABEL
+from pyswarm.common.types import Node, NodeAvailability, NodeDescription, PluginDescription
+
+#: Packages of Debian and Ubuntu create it.
+REBOOT_REQUIRED_FILE: Final = "/run/reboot-required"
+#: A plugin, unlike a field, is stored by managers of every release.
+_PLUGIN = PluginDescription(type=PLUGIN_TYPE, name="reboot-required")
+
+
+def with_reboot_required(description: NodeDescription, is_required: bool) -> NodeDescription:
+    """Returns the description, which says so if the host asks for a reboot."""
+    if not is_required:
+        return description
+    return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, _PLUGIN)))
+
+
+def requires_reboot(node: Node) -> bool:
+    """Whether the node's host asks for a reboot."""
+    return _PLUGIN in node.description.engine.plugins
+
+
+def is_rebooting(node: Node) -> bool:
+    """Whether ``node reboot`` has begun with the node, and has not finished."""
+    return REBOOT_LABEL in node.spec.labels
+
+
+def is_retiring(node: Node) -> bool:
+    """Whether the node is drained, and may not return. One that is only rebooted keeps its copies of data."""
+    return node.spec.availability is NodeAvailability.DRAIN and not is_rebooting(node)

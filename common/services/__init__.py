@@ -1,0 +1,1 @@
+"""What services' labels mean, and why their tasks were stopped."""

@@ -1,0 +1,125 @@
+"""The labels ``pyswarm.*`` that have an effect, and how mistakes in their names are recognized. Pure.
+
+A mistake gets a warning, as the label may be the user's own. Only those that would leave data, a domain or a port
+unprotected are refused.
+"""
+
+import re
+from collections.abc import Iterable
+from difflib import get_close_matches
+from itertools import islice
+from typing import Final
+
+from pyswarm.common.docker.engine_socket import KEEP_LABEL
+from pyswarm.common.docker.labels import (
+    DNS_LABEL,
+    DOMAIN_ALLOW_LABEL,
+    DOMAIN_AUTH_LABEL,
+    DOMAIN_LABEL,
+    DOMAIN_LABELS,
+    IMAGE_VOLUMES_LABEL,
+    PORTS_ALLOW_LABEL,
+    PROTECTION_LABELS,
+    PUBLIC_ADDR_LABEL,
+    REBOOT_LABEL,
+    SCHEDULE_LABELS,
+    SSH_LABEL,
+)
+from pyswarm.common.domains.labels import PROXY_LABEL
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import PREFER_LOCAL_LABEL
+from pyswarm.common.volumes.settings import SETTINGS
+
+_OF_CONTAINERS = (*DOMAIN_LABELS, PORTS_ALLOW_LABEL, IMAGE_VOLUMES_LABEL, KEEP_LABEL)
+#: By the kind of object.
+KNOWN_LABELS: Final[dict[str, tuple[str, ...]]] = {
+    "service": (*_OF_CONTAINERS, *SCHEDULE_LABELS, PREFER_LOCAL_LABEL),
+    "container": _OF_CONTAINERS,
+    "volume": tuple(setting.label for setting in SETTINGS),
+    "node": (DNS_LABEL, PROXY_LABEL, PUBLIC_ADDR_LABEL, REBOOT_LABEL, SSH_LABEL),
+    "network": (),
+    "secret": (),
+    "config": (),
+}
+#: Each with the first kind that has it.
+_KIND_OF = {label: kind for kind, labels in reversed(KNOWN_LABELS.items()) for label in labels}
+#: The client sets those below ``pyswarm.compose`` itself.
+_OUR_PREFIX = re.compile(r"pyswarm[._-](?!compose\.)", re.IGNORECASE)
+#: Parts of what other proxies call these options.
+_SYNONYMS = {DOMAIN_AUTH_LABEL: re.compile("auth|passw"), DOMAIN_ALLOW_LABEL: re.compile("allow|whitelist")}
+_DOMAIN_OPTIONS = {label.rpartition(".")[2]: label for label in DOMAIN_LABELS}
+#: How similar a label must be to a known one, to count as misspelt.
+_MISSPELT_RATIO = 0.88
+_MAX_LABEL_CHARS = 64
+_MAX_WARNINGS = 10
+
+
+def label_warnings(keys: Iterable[str], kind: str) -> list[str]:
+    """One for each label that seems to be meant for pyswarm, but has no effect on an object of this kind."""
+    advised = ((key, _advice(key, kind)) for key in keys if key not in KNOWN_LABELS[kind])
+    warnings = (f"the label {excerpt(key)} has no effect: {advice}" for key, advice in advised if advice)
+    return list(islice(warnings, _MAX_WARNINGS))
+
+
+def refuse_misspelt_protection(keys: Iterable[str]) -> None:
+    """Raises InvalidArgument for a label that was meant to protect a service, and would leave it open."""
+    for key in keys:
+        meant = PORTS_ALLOW_LABEL if _is_like_ports_allow(key) else _domain_label_like(key)
+        if key not in _OF_CONTAINERS and meant in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
+            raise InvalidArgument(f"unknown label {excerpt(key)}, which protects nothing: did you mean {meant}?")
+
+
+def has_our_prefix(key: str) -> bool:
+    """Whether a user has put the label below ``pyswarm``."""
+    return bool(_OUR_PREFIX.match(key))
+
+
+def similar_label(key: str, known: Iterable[str]) -> str:
+    """The one of ``known`` that ``key`` is or nearly is; empty if there is none."""
+    if not key.lower().startswith("py"):
+        return ""
+    return "".join(get_close_matches(key.lower(), known, 1, _MISSPELT_RATIO))
+
+
+def _advice(key: str, kind: str) -> str:
+    meant = key if key in _KIND_OF else _domain_label_like(key) or similar_label(key, _KIND_OF)
+    if not meant:
+        if not has_our_prefix(key):
+            return ""
+        return f"pyswarm reads {', '.join(KNOWN_LABELS[kind]) or 'no label'} of a {kind}"
+    if meant not in KNOWN_LABELS[kind]:
+        where = "deploy.labels, or --label" if (kind, _KIND_OF[meant]) == ("container", "service") else ""
+        return f"{meant} belongs on a {_KIND_OF[meant]}{where and f' ({where})'}, not on a {kind}"
+    if meant == DOMAIN_LABEL and key.startswith(f"{DOMAIN_LABEL}."):
+        return f"there are {', '.join(DOMAIN_LABELS)}"
+    return f"did you mean {meant}?"
+
+
+def _domain_label_like(key: str) -> str:
+    project, *words = re.split(r"[._-]+", key[:_MAX_LABEL_CHARS].strip().lower())
+    if not words or not _is_near(project, "pyswarm"):
+        return ""
+    if not (words[0].startswith("domain") or _is_near(words[0], "domain")):
+        return _DOMAIN_OPTIONS[words[0]] if words in (["auth"], ["allow"]) else ""
+    option = "".join(words)
+    for label, synonyms in _SYNONYMS.items():
+        if synonyms.search(option):
+            return label
+    nearest = get_close_matches("".join(words[1:]), _DOMAIN_OPTIONS, 1, 0.7)
+    return _DOMAIN_OPTIONS[nearest[0]] if nearest else DOMAIN_LABEL
+
+
+def _is_like_ports_allow(key: str) -> bool:
+    project, *words = re.split(r"[._-]+", key[:_MAX_LABEL_CHARS].strip().lower())
+    if not words or not _is_near(project, "pyswarm") or "domain" in key.lower():
+        return False
+    option = "".join(words)
+    return _is_near(option, "portsallow") or bool(
+        "port" in option and _SYNONYMS[DOMAIN_ALLOW_LABEL].search(option)
+    )
+
+
+def _is_near(word: str, wanted: str) -> bool:
+    # Other tools have labels that begin with "swarm.".
+    return word[:1] == wanted[0] and bool(get_close_matches(word, [wanted], 1, 0.8))

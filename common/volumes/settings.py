@@ -1,0 +1,161 @@
+"""The settings of volumes as users write them. Pure.
+
+Each has one name: as an option of a mount (``volume-opt=size=10G``), in a file's ``driver_opts`` and labels,
+as a flag of ``volume update`` and in the API. All of these follow from its row in ``SETTINGS``.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.backups.retention import DEFAULT_KEEP, parse_keep
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import excerpt
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.values.durations import parse_duration
+from pyswarm.common.values.sizes import human_bytes, parse_size
+
+MAX_PAUSE_S = 3600
+MIB, GIB = 1024**2, 1024**3
+BTRFS, XFS = "btrfs", "xfs"
+SYNC = "sync"
+#: The smallest volume of each file system that can be made and grown.
+MIN_SIZE_BYTES = {BTRFS: 256 * MIB, XFS: 300 * MIB}
+MAX_SIZE_BYTES = 1024 * 1024 * GIB
+#: The default schedule leaves out what is larger.
+MAX_DEFAULT_BACKUP_BYTES = 20 * 10**9
+FILE_SYSTEM_PACKAGES = {BTRFS: "btrfs-progs", XFS: "xfsprogs"}
+#: The names that the engine accepts; each is a safe name for a directory.
+VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
+_DAY_S = 24 * 3600
+
+
+class Setting(NamedTuple):
+    """``parse`` turns a text into the value of ``field``, or raises ValueError with what the text must be."""
+
+    name: str
+    field: str
+    parse: Callable[[str], Any]
+    metavar: str
+    help: str
+
+    @property
+    def label(self) -> str:
+        """The label that stands for it on a volume of a Compose or stack file."""
+        return f"pyswarm.{self.name}"
+
+
+def _size(text: str) -> int:
+    try:
+        size_bytes = parse_size(text)
+    except ValueError:
+        raise ValueError("a size, such as 500M or 10G") from None
+    if not MIN_SIZE_BYTES[BTRFS] <= size_bytes <= MAX_SIZE_BYTES:
+        raise ValueError(f"from {human_bytes(MIN_SIZE_BYTES[BTRFS])} to {human_bytes(MAX_SIZE_BYTES)}")
+    return -(-size_bytes // MIB) * MIB
+
+
+def _file_system(text: str) -> str:
+    if text.lower() not in MIN_SIZE_BYTES:
+        raise ValueError(" or ".join(MIN_SIZE_BYTES))
+    return text.lower()
+
+
+def _seconds(text: str) -> float:
+    """A duration as Docker writes it, or a number of days; -1 for any other text."""
+    if days := re.fullmatch(r"([0-9]{1,4})d", text):
+        return int(days[1]) * _DAY_S
+    try:
+        return parse_duration(text) / 10**9
+    except ValueError:
+        return -1
+
+
+def parse_interval(text: str) -> int:
+    """The seconds between scheduled backups. Raises ValueError with what the text must be."""
+    if (interval_s := _seconds(text)) and not 60 <= interval_s <= 365 * _DAY_S:
+        raise ValueError("a duration from 1m to 365d, such as 6h, or 0 for no schedule")
+    return int(interval_s)
+
+
+def parse_pause(text: str) -> float:
+    """The seconds for which a backup may pause containers. Raises ValueError with what the text must be."""
+    if not 0 <= (pause_s := _seconds(text)) <= MAX_PAUSE_S:
+        raise ValueError("a duration of at most 1h, such as 30s")
+    return pause_s
+
+
+def _keep(text: str) -> str:
+    return ",".join(f"{count}{unit}" for unit, count in parse_keep(text).items()) if text else ""
+
+
+def is_sync(standby: str) -> bool:
+    """Whether this value of the setting asks for a synchronous standby."""
+    return standby.strip().lower() == SYNC
+
+
+def _standby(text: str) -> int:
+    if text.lower() not in ("0", "1", SYNC):
+        raise ValueError(f"0, 1 or {SYNC}")
+    return int(text != "0")
+
+
+def _switch(text: str) -> bool:
+    if text.lower() not in ("true", "false"):
+        raise ValueError("true or false")
+    return text.lower() == "true"
+
+
+SETTINGS = (
+    Setting("size", "size_bytes", _size, "BYTES", "Grow the volume, or give a plain volume a size"),
+    Setting("fs", "file_system", _file_system, "NAME", 'File system for a plain volume ("btrfs", "xfs")'),
+    Setting("backup-every", "backup_every_s", parse_interval, "DURATION", "Back up at this interval (0: never)"),
+    Setting("backup-keep", "backup_keep", _keep, "COUNTS", f"Scheduled backups to keep [{DEFAULT_KEEP}]"),
+    Setting("backup-to", "backup_to", str, "STORE", "Store for the volume's backups"),
+    Setting(
+        "backup-max-pause", "backup_max_pause_s", parse_pause, "DURATION", "Let scheduled backups pause containers"
+    ),
+    Setting("standby", "standby", _standby, "0|1|sync", "Keep a copy on another node (1: asynchronous)"),
+    Setting("cache", "is_cache", _switch, "true|false", "Make no backups, and start empty in 'node failover'"),
+)
+_BY_NAME = {setting.name: setting for setting in SETTINGS}
+
+
+def with_options(settings: VolumeSettings, options: Mapping[str, str]) -> VolumeSettings:
+    """``settings`` with the given ones changed. Raises InvalidArgument for an unknown name or an invalid value."""
+    values = {}
+    for name, text in options.items():
+        if (setting := _BY_NAME.get(name)) is None:
+            raise InvalidArgument(f'a volume has no setting "{excerpt(name)}": it has {", ".join(_BY_NAME)}')
+        try:
+            values[setting.field] = setting.parse(text.strip())
+        except ValueError as exc:
+            raise InvalidArgument(f'invalid volume {name} "{excerpt(text)}": it must be {exc}') from exc
+    if "standby" in options:
+        values["is_synchronous"] = is_sync(options["standby"])
+    return replace(settings, **values)
+
+
+def own_options(options: Mapping[str, str]) -> dict[str, str]:
+    """Those of a mount's volume options that are settings."""
+    return {name: text for name, text in options.items() if name in _BY_NAME}
+
+
+def engine_options(options: Mapping[str, str]) -> dict[str, str]:
+    """Those of a mount's volume options that are for the engine."""
+    return {name: text for name, text in options.items() if name not in _BY_NAME}
+
+
+def has_snapshots(settings: VolumeSettings) -> bool:
+    """Whether the volume can be copied without pausing its containers."""
+    return bool(settings.size_bytes) and settings.file_system == BTRFS
+
+
+def check_size(size_bytes: int, file_system: str) -> None:
+    """Raises InvalidArgument if the file system cannot have that size."""
+    if size_bytes < MIN_SIZE_BYTES[file_system]:
+        raise InvalidArgument(
+            f"a volume with {file_system} needs a size of at least {human_bytes(MIN_SIZE_BYTES[file_system])}"
+        )
