@@ -4,10 +4,10 @@ from pyswarm.common.errors import SwarmLocked, WrongUnlockKey
 from pyswarm.common.security.unlock_key import parse_unlock_key
 from pyswarm.daemon.state import Folders
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.keys import Keyring
-from pyswarm.manager.store.raft.types import RaftStorageError
-from pyswarm.manager.store.raft.unlocking import UnlockKeys
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.types import RaftStorageError
+from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
 
 class ManagerLock:

@@ -5,7 +5,7 @@ import sys
 from pyswarm.common.runtime.starting import allow_many_open_files, importing, share_one_arena
 
 #: The daemon uses a few modules of each.
-_LARGE_PACKAGES = ("pyroute2", "pyswarm.manager.store.raft")
+_LARGE_PACKAGES = ("pyroute2", "pyswarm.manager.consensus.raft")
 
 
 def main() -> None:

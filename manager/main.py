@@ -21,8 +21,8 @@ from pyswarm.common.runtime.metrics import new_collectors, serve_child_metrics
 from pyswarm.common.runtime.parent_pipe import EXIT_FATAL, REPLACE_SIGNAL, report_released, watch_parent
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.file_lock import take_lock
+from pyswarm.manager.consensus.raft import UnlockKeys
 from pyswarm.manager.manager import Manager, ManagerConfig
-from pyswarm.manager.store.raft import UnlockKeys
 
 log = get_logger("manager")
 

@@ -26,6 +26,19 @@ from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.cluster.membership.own import OwnMembership
 from pyswarm.manager.cluster.membership.peers import GENERATION_KEY, PeerNetwork, check_generation
 from pyswarm.manager.cluster.membership.servicer import RaftServicer
+from pyswarm.manager.consensus.leading.components import LeaderComponents
+from pyswarm.manager.consensus.raft import (
+    Keyring,
+    LogPace,
+    Member,
+    RaftConfig,
+    RaftGeneration,
+    RaftNode,
+    UnlockKeys,
+)
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.metrics import StoreMetrics
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.control.swarm_backups import BackupsServicer
@@ -39,22 +52,9 @@ from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineLinksServicer, 
 from pyswarm.manager.nodes.logs import LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodes.queries import NodeQueriesServicer
 from pyswarm.manager.parts import Parts
-from pyswarm.manager.storage.synchronous.servicer import SynchronousServicer
-from pyswarm.manager.store.leading.components import LeaderComponents
-from pyswarm.manager.store.raft import (
-    Keyring,
-    LogPace,
-    Member,
-    RaftConfig,
-    RaftGeneration,
-    RaftNode,
-    UnlockKeys,
-)
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.metrics import StoreMetrics
 from pyswarm.manager.tasks.dispatcher import DispatcherServicer
 from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
+from pyswarm.manager.volume_data.synchronous.servicer import SynchronousServicer
 from pyswarm.overlay.etcd.relay import MapRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient

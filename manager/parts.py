@@ -13,6 +13,12 @@ from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.cluster.membership.group import ManagerGroup, RoleReconciler
 from pyswarm.manager.cluster.membership.peers import PeerNetwork
 from pyswarm.manager.cluster.overlaymap.etcd import EtcdManagement
+from pyswarm.manager.consensus.leading.components import Component
+from pyswarm.manager.consensus.leading.redating import RedatingLoop
+from pyswarm.manager.consensus.raft import (
+    RaftNode,
+)
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.swarm_backups import make_backup
 from pyswarm.manager.monitoring.events import EventFeed
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
@@ -22,36 +28,30 @@ from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.domains.loop import CertificateLoop
 from pyswarm.manager.resources.domains.metrics import DomainMetrics
-from pyswarm.manager.resources.volumes.path_loop import PathKeeper
-from pyswarm.manager.resources.volumes.presence import PresenceWatcher
-from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
+from pyswarm.manager.resources.volume_records.path_loop import PathKeeper
+from pyswarm.manager.resources.volume_records.presence import PresenceWatcher
+from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
 from pyswarm.manager.resources.zones.loop import ZoneLoop
-from pyswarm.manager.storage.backups.catalog import BackupCatalog
-from pyswarm.manager.storage.backups.copy_loop import CopyLoop
-from pyswarm.manager.storage.backups.loop import BackupLoop
-from pyswarm.manager.storage.backups.metrics import BackupMetrics
-from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
-from pyswarm.manager.storage.kinds import KINDS
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.recovery.images import StoredImages
-from pyswarm.manager.storage.recovery.sync import StoreSync
-from pyswarm.manager.storage.standby.loop import StandbyLoop
-from pyswarm.manager.storage.stores.buckets import Buckets
-from pyswarm.manager.storage.stores.relay import RepositoryRelay
-from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
-from pyswarm.manager.store.leading.components import Component
-from pyswarm.manager.store.leading.redating import RedatingLoop
-from pyswarm.manager.store.raft import (
-    RaftNode,
-)
-from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.images import ImageLoop, ImageSupply, LayerCache
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.volume_data.backups.catalog import BackupCatalog
+from pyswarm.manager.volume_data.backups.copy_loop import CopyLoop
+from pyswarm.manager.volume_data.backups.loop import BackupLoop
+from pyswarm.manager.volume_data.backups.metrics import BackupMetrics
+from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
+from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.loop import OperationLoop
+from pyswarm.manager.volume_data.recovery.images import StoredImages
+from pyswarm.manager.volume_data.recovery.sync import StoreSync
+from pyswarm.manager.volume_data.standby.loop import StandbyLoop
+from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 
 
 class Parts:

@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 
 sys.path[:0] = [str(Path(__file__).parent), str(Path(__file__).parent.parent / "deploy")]
 

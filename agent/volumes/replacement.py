@@ -1,4 +1,4 @@
-"""The jobs that swap the data of a volume for that of another one (``manager.storage.backups.replacement``).
+"""The jobs that swap the data of a volume for that of another one (``manager.volume_data.backups.replacement``).
 
 The new data is first renamed to the name under which the old data will be kept. Then the two directories are
 exchanged in one step. So whenever a daemon is killed, the volume has all of the old data or all of the new, and

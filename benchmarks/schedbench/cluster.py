@@ -28,7 +28,7 @@ from pyswarm.common.types import (
     VolumeOptions,
 )
 from pyswarm.common.types.service import SpreadOver
-from pyswarm.manager.store.state import Store, Stored, Transaction
+from pyswarm.manager.consensus.state import Store, Stored, Transaction
 
 #: What tasks ask for in each case. SwarmKit's benchmark calls ``plugins`` constraints: each task needs a driver
 #: that every third node has.

@@ -31,9 +31,9 @@ from pyswarm.common.types import (
     Task,
     TaskState,
 )
+from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.state import Store, StoreLoop, Transaction
 from pyswarm.manager.resources.allocator import Allocator
-from pyswarm.manager.store.raft import Member, RaftConfig, RaftNode
-from pyswarm.manager.store.state import Store, StoreLoop, Transaction
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper
 from pyswarm.manager.tasks.scheduler import Scheduler
 from schedbench.cluster import Stopwatch, fill, make_nodes, spec_of

@@ -11,9 +11,9 @@ from support.status_world import view_of
 
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.service import ReplicatedMode, ServiceMode
+from pyswarm.manager.consensus.state import Stored
 from pyswarm.manager.monitoring.status.host_losses import plan_losses
-from pyswarm.manager.storage.recovery.host_loss import Facts
-from pyswarm.manager.store.state import Stored
+from pyswarm.manager.volume_data.recovery.host_loss import Facts
 
 AIM_S = 1.0
 BACKUPS = 10

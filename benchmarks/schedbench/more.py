@@ -34,7 +34,7 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.manager.cluster.overlaymap.sync import OverlaySync, OverlaySyncMetrics
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 from pyswarm.overlay.etcd.writer import EtcdWriter
 from schedbench.cluster import fill, make_nodes
 from schedbench.full import create_placed, leading_store, report_all, start_planners

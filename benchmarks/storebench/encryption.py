@@ -4,7 +4,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from pyswarm.manager.store.raft import Keyring
+from pyswarm.manager.consensus.raft import Keyring
 from storebench.child import in_turn
 from storebench.clusters import Identities, Managers
 from storebench.commits import OUTSTANDING, SECONDS

@@ -25,11 +25,11 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
-from pyswarm.manager.store.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.entries import SnapshotInfo
-from pyswarm.manager.store.raft.snapshots import SnapshotStore
-from pyswarm.manager.store.state import Store, Transaction, Watch
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.entries import SnapshotInfo
+from pyswarm.manager.consensus.raft.snapshots import SnapshotStore
+from pyswarm.manager.consensus.state import Store, Transaction, Watch
 from storebench.child import BenchProcess, serve_requests
 from storebench.figures import log, medians, rss_mib
 from storebench.member import be_like_a_manager

@@ -22,10 +22,10 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.common.types import Config, ConfigSpec
 from pyswarm.manager.cluster.membership.peers import PeerNetwork, PeerReceiver
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.main import SWITCH_INTERVAL_S
-from pyswarm.manager.store.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.proto.multiplex import STREAM_METHOD
 from pyswarm.proto.multiplex.server import CallServer, Method
 from pyswarm.proto.v1 import calls_pb2, raft_pb2_grpc

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from support.env import wait_until
 
-from pyswarm.manager.storage.operations.move import FINISHING
+from pyswarm.manager.volume_data.operations.move import FINISHING
 from volumebench.figure import Figure
 from volumebench.rig import BTRFS, PLAIN, TIMEOUT_S, Rig, flush
 

@@ -3,7 +3,7 @@
 A host that leaves deletes its node's key, because the key is a credential. Before that, it signs one statement
 with the key. The signature is a secret that only this host has. No manager accepts it in place of a certificate:
 it only lets the host's next node take over the volumes of the former one
-(``manager/resources/volumes/rejoin.py``).
+(``manager/resources/volume_records/rejoin.py``).
 """
 
 from datetime import datetime

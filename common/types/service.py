@@ -373,7 +373,8 @@ class Service(Object, frozen=True):
     pull_auth: GivenAuth = GivenAuth()
     previous_pull_auth: GivenAuth = GivenAuth()
     spec_after: int = 0
-    #: The sources of the mounts whose options are settings for pyswarm: ``manager/resources/volumes/managed.py``.
+    #: The sources of the mounts whose options are settings for pyswarm:
+    #: ``manager/resources/volume_records/managed.py``.
     managed_volumes: Annotated[tuple[str, ...], Since(3)] = ()
     #: While set, it has no tasks. This is not in the spec, so that stopping is no update and a rollback skips it.
     stopped: Annotated[ServiceStop | None, Since(4)] = None

@@ -24,7 +24,7 @@ class Condition(enum.Enum):
     PRIMARY_ERROR = "primary-error"
     #: The primary is lost, and the standby is current, but the group cannot run there.
     BLOCKED = "blocked"
-    # These have the values of ``manager.storage.roles.decisions.Doubt``, which describes them.
+    # These have the values of ``manager.volume_data.roles.decisions.Doubt``, which describes them.
     RESTORED = "restored"
     STANDBY_OUTDATED = "standby-outdated"
     STANDBY_DOWN = "standby-down"

@@ -59,7 +59,7 @@ class Intent(enum.Enum):
 
 
 class Synchronous(Object, frozen=True):
-    """The stored record. Only ``manager.storage.roles.decisions`` makes new ones."""
+    """The stored record. Only ``manager.volume_data.roles.decisions`` makes new ones."""
 
     roles: Roles = Roles()
     #: Rises with every granted request, new intent and new roles. A report counts only for the counter it names.

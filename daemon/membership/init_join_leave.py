@@ -51,8 +51,8 @@ from pyswarm.daemon.membership.preflight import (
 from pyswarm.daemon.membership.role_follower import RoleFollower
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership, load_membership
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.meta import is_set_up
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.meta import is_set_up
 
 # The modules that start or restore a swarm import much of the manager. Most daemons never need them, so they are
 # imported where they are used.

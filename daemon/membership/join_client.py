@@ -16,7 +16,7 @@ from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.daemon.addresses import DEFAULT_PORT
 from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
 
 

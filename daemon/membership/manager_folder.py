@@ -7,8 +7,8 @@ from pathlib import Path
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.daemon.state import Folders
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.meta import is_set_up
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.meta import is_set_up
 
 
 def refuse_data(folders: Folders) -> None:

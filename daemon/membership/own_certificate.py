@@ -14,7 +14,7 @@ from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity, begins_s, expires_s
 from pyswarm.daemon.children import Child
 from pyswarm.daemon.state import Folders, Membership
-from pyswarm.manager.store.raft.unlocking import UnlockKeys
+from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
 
 log = get_logger("node")
 

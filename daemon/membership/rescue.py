@@ -16,7 +16,7 @@ from pyswarm.daemon.membership.own_certificate import replace_invalid
 from pyswarm.daemon.membership.running import RunningMembership
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, has_begun
-from pyswarm.manager.store.raft import UnlockKeys
+from pyswarm.manager.consensus.raft import UnlockKeys
 
 log = get_logger("node")
 

@@ -46,12 +46,12 @@ from pyswarm.daemon.membership.preflight import (
 )
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.cluster.membership.rescue import RescueOrder
+from pyswarm.manager.consensus.raft import Keyring, RaftGeneration
+from pyswarm.manager.consensus.raft.entries import SnapshotInfo
+from pyswarm.manager.consensus.raft.saved import found_log
+from pyswarm.manager.consensus.raft.types import Member
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.swarm_backups import backup_of_folder
-from pyswarm.manager.store.raft import Keyring, RaftGeneration
-from pyswarm.manager.store.raft.entries import SnapshotInfo
-from pyswarm.manager.store.raft.saved import found_log
-from pyswarm.manager.store.raft.types import Member
-from pyswarm.manager.store.state import Store, View
 from pyswarm.manager.tasks.dispatcher.underlay import require_data_path_support
 
 log = get_logger("node")

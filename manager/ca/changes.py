@@ -16,7 +16,7 @@ from pyswarm.manager.ca.authority import create_root
 from pyswarm.manager.ca.given import checked_key, checked_root
 from pyswarm.manager.ca.rotation import begin, signer, undo
 from pyswarm.manager.ca.signing import certify, external_cas
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 #: Changes the cluster, which has its new settings already, in a transaction.
 Change = Callable[[View, Cluster], Cluster]

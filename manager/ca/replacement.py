@@ -7,7 +7,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.types import Cluster, JoinTokens
 from pyswarm.manager.ca.rotation import next_step
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.consensus.state import Store, Transaction
 
 log = get_logger("ca")
 

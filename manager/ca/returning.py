@@ -32,7 +32,7 @@ from pyswarm.common.security.joining import ReturnRequest, to_prove
 from pyswarm.common.security.roots import certificates_in, issuer_among, key_id, roots_in
 from pyswarm.common.security.tls import identity_of
 from pyswarm.common.types import Cluster, Node
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 #: How long an operator's word lets a node in.
 READMISSION = timedelta(hours=1)

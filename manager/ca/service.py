@@ -6,7 +6,7 @@ from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.tls import PeerIdentity, TLSIdentity, peer_identity
 from pyswarm.manager.ca.rotation import roots_for
 from pyswarm.manager.ca.signing import recertify
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.v1 import ca_pb2, ca_pb2_grpc
 

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from pyswarm.common.types import Node
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.nodes.queries import Answers
-from pyswarm.manager.store.state import View
 
 
 def asked_nodes(view: View, ref: str) -> dict[str, Node]:

@@ -18,16 +18,16 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import BackupStore, BackupStoreStatus
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users.actions import present_cluster
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.resources.fileversions.present import find_file
-from pyswarm.manager.resources.volumes.stranded import hostname_of
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.stores.buckets import Buckets
-from pyswarm.manager.storage.stores.choice import require_store, stores_of
-from pyswarm.manager.storage.stores.grants import ensure_recovery_key
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import MAX_CHANGES, Store, Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.choice import require_store, stores_of
+from pyswarm.manager.volume_data.backupstores.grants import ensure_recovery_key
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -8,6 +8,8 @@ from pyswarm.common.security.join_token import new_join_token
 from pyswarm.common.security.unlock_key import new_unlock_key
 from pyswarm.common.types import Cluster, ClusterSpec, JoinTokens, Network, NetworkTransport
 from pyswarm.manager.ca.changes import CAChanges
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import cluster_of, require_version
 from pyswarm.manager.control.replies import object_reply
@@ -19,8 +21,6 @@ from pyswarm.manager.nodes.nat import public_addr
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import require_support
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -10,6 +10,9 @@ from pyswarm.common.types import Service, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.domain_status import DomainProblem, DomainStatus
 from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
@@ -20,9 +23,6 @@ from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.plan import with_issued
 from pyswarm.manager.resources.domains.status import DomainStatuses, serving_tasks, why_port
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction
-from pyswarm.manager.store.state.loop import Slices
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CONTAINER_LISTENERS
 from pyswarm.proto.v1 import control_pb2 as pb

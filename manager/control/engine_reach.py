@@ -12,14 +12,14 @@ from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError, Una
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import EndpointSpec, ExecSignal, Task
 from pyswarm.manager.access.users import check_exec, require_caller, view_for
+from pyswarm.manager.consensus.leading.forward import LeaderCalls
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import cluster_of
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.control.validate.specs import check_policy
 from pyswarm.manager.nodes.enginelinks import EngineSockets
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.leading.forward import LeaderCalls
-from pyswarm.manager.store.state import Store, View
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LINK_ENGINE, SIGNAL_EXEC
 from pyswarm.proto.v1 import control_pb2 as pb

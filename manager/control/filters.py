@@ -9,10 +9,10 @@ from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.resources.fileversions.present import listed
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.store.state import Stored, View
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
+from pyswarm.manager.volume_data.backups import records
 
 T = TypeVar("T", Network, Node, Secret | Config, Service, Task, Volume)
 Filters = Mapping[str, Sequence[str]]

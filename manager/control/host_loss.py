@@ -2,13 +2,13 @@
 
 from pyswarm.common.errors import NotFound
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
-from pyswarm.manager.storage.backups.catalog import StoresRead
-from pyswarm.manager.storage.recovery.loss_wording import described, visible_part
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.volume_data.backups.catalog import StoresRead
+from pyswarm.manager.volume_data.recovery.loss_wording import described, visible_part
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -19,14 +19,14 @@ from pyswarm.common.types import (
     Node,
 )
 from pyswarm.common.types.image import FAILED
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import encoded, list_reply
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.nodes.queries.broker import InvalidReply
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
 from pyswarm.manager.tasks.images import ImageCopies, ImageUpkeep
 from pyswarm.manager.tasks.images.choice import difference
 from pyswarm.manager.tasks.images.holders import source_tags

@@ -15,11 +15,11 @@ from pyswarm.common.types import (
     TransportProbe,
     UnreachableContainer,
 )
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CHECK_NETWORKS
 from pyswarm.proto.v1 import control_pb2 as pb

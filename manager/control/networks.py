@@ -8,6 +8,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Network, NetworkSpec, NodeState, Task, TaskState
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -17,8 +19,6 @@ from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.resources.allocator.ingress import ingress_network
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import require_support
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -3,18 +3,18 @@
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.operation import Operation
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.host_loss import find_node_id
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.stranded import is_gone
-from pyswarm.manager.storage.backups.catalog import StoresRead
-from pyswarm.manager.storage.operations.targets import name_of_node
-from pyswarm.manager.storage.recovery import node_failover
-from pyswarm.manager.storage.recovery.host_loss import LossPlanner
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups.catalog import StoresRead
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.manager.volume_data.recovery import node_failover
+from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import INSPECT_BINDS
 from pyswarm.proto.v1 import control_pb2 as pb

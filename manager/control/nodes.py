@@ -22,19 +22,19 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.nodes.nat import public_addr, require_reachable
-from pyswarm.manager.resources.volumes import forget_node
-from pyswarm.manager.resources.volumes.losses import last_copies_on, remedies_of_node, slots_of_node
-from pyswarm.manager.resources.volumes.stranded import down_since
-from pyswarm.manager.storage.backups import records, redundancy
-from pyswarm.manager.storage.recovery.host_loss import Facts, LossPlanner
-from pyswarm.manager.storage.recovery.loss_wording import advice_for
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records import forget_node
+from pyswarm.manager.resources.volume_records.losses import last_copies_on, remedies_of_node, slots_of_node
+from pyswarm.manager.resources.volume_records.stranded import down_since
+from pyswarm.manager.volume_data.backups import records, redundancy
+from pyswarm.manager.volume_data.recovery.host_loss import Facts, LossPlanner
+from pyswarm.manager.volume_data.recovery.loss_wording import advice_for
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

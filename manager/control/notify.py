@@ -10,13 +10,13 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.notify import Notification, Notifications, NotifyTarget, check_name, check_url
 from pyswarm.common.types.status import Severity
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.notify.child import Order
 from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
 from pyswarm.manager.monitoring.notify.loop import change, stored_in
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

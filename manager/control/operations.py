@@ -10,14 +10,14 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
 from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
-from pyswarm.manager.storage import drain
-from pyswarm.manager.storage.operations import failover, move, standby_change, steps
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.volume_data import drain
+from pyswarm.manager.volume_data.operations import failover, move, standby_change, steps
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -13,6 +13,9 @@ from pyswarm.common.types import Node, Object, RegistryAuth, Service
 from pyswarm.manager.access.audit import AuditTrail
 from pyswarm.manager.access.registries import login_for
 from pyswarm.manager.access.users import UserActions, callers_view, may_use_logins, require_caller
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Stored, View
+from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.control import filters
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context, handles
@@ -21,9 +24,6 @@ from pyswarm.manager.control.registries import RegistryControl
 from pyswarm.manager.control.replies import encoded, list_reply, object_reply, page
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.resources.fileversions.present import find_file, history_of
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Stored, View
-from pyswarm.manager.store.state.statuses import status_of
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -2,11 +2,11 @@
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply, object_reply
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction
-from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.tasks.rebalance.moves import planned_moves, start_move
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -7,15 +7,15 @@ from msgspec.structs import replace
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, LimitReached, NotFound
 from pyswarm.common.types import Volume
 from pyswarm.common.types.recovery import PlannedRestore, RecoveryPlan
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import NodeControl
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
-from pyswarm.manager.storage.backups import restore
-from pyswarm.manager.storage.backups.catalog import StoresRead
-from pyswarm.manager.storage.recovery.placement import plan_recovery
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.volume_data.backups import restore
+from pyswarm.manager.volume_data.backups.catalog import StoresRead
+from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

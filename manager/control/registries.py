@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.types import RegistryAuth, RegistryLogin
 from pyswarm.manager.access.users.actions import present_cluster
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

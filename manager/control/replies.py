@@ -12,7 +12,7 @@ from pyswarm.common.types import Access, Cluster, GivenAuth, Object, RegistryAut
 from pyswarm.common.types.backup_store import BackupStores
 from pyswarm.common.types.domain_certificate import HttpsKeys
 from pyswarm.common.types.notify import Notifications
-from pyswarm.manager.store.state import Stored
+from pyswarm.manager.consensus.state import Stored
 from pyswarm.proto.v1 import control_pb2 as pb
 
 #: A reply has at most this size, or a single larger object.

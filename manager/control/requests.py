@@ -6,8 +6,8 @@ from pyswarm.common.compatibility.formats import decode_spec
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Object
-from pyswarm.manager.store.leading.forward import UNREADABLE
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.leading.forward import UNREADABLE
+from pyswarm.manager.consensus.state.entry import SCHEMA
 
 S = TypeVar("S", bound=Object)
 

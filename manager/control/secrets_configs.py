@@ -18,6 +18,15 @@ from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state.references import (
+    certificate_users,
+    file_object,
+    file_versions,
+    missing_files,
+    protected_by,
+    users_of,
+)
 from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, Context, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.requests import decoded
@@ -27,15 +36,6 @@ from pyswarm.manager.resources.domains.protection import password_warnings
 from pyswarm.manager.resources.fileversions.deployed import has_same_content, last_deployed, makes_version
 from pyswarm.manager.resources.fileversions.present import find_file, newest_of
 from pyswarm.manager.resources.zones.secrets import check_new_credentials, require_no_zone
-from pyswarm.manager.store.state import Store, Transaction, View
-from pyswarm.manager.store.state.references import (
-    certificate_users,
-    file_object,
-    file_versions,
-    missing_files,
-    protected_by,
-    users_of,
-)
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
 from pyswarm.manager.tasks.orchestrator.version_retention import drop, drop_old, services_needing
 from pyswarm.proto.control import calls

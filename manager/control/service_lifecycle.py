@@ -16,11 +16,11 @@ from pyswarm.common.types import SECOND_NS, Node, Service, Task
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.access.users import callers_view, check_object, require_caller, require_owner
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.control.engine_reach import require_rights_of
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.state import Store, Transaction, View
-from pyswarm.manager.store.state.statuses import is_on_live_node
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.plan_stopped import restart_steps, started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed

@@ -16,6 +16,15 @@ from pyswarm.common.types.operation import Progress
 from pyswarm.manager.access.audit import Auditor, AuditTrail
 from pyswarm.manager.access.users import UserActions
 from pyswarm.manager.ca.changes import CAChanges
+from pyswarm.manager.consensus.leading.forward import (
+    ELECTION_TIMEOUT_SHARE,
+    NO_LEADER,
+    POLL_S,
+    LeaderCalls,
+    forwarded_by,
+)
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.cluster import ClusterControl
 from pyswarm.manager.control.domains import DomainControl
@@ -60,17 +69,8 @@ from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineSockets
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.storage.backups.catalog import StoresRead
-from pyswarm.manager.store.leading.forward import (
-    ELECTION_TIMEOUT_SHARE,
-    NO_LEADER,
-    POLL_S,
-    LeaderCalls,
-    forwarded_by,
-)
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.volume_data.backups.catalog import StoresRead
 from pyswarm.proto.control.calls import CALLS, SERVICE, Call, Reply, Request
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.multiplex import STREAM_METHOD

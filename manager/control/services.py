@@ -31,6 +31,7 @@ from pyswarm.manager.access.registries import ANONYMOUS
 from pyswarm.manager.access.users import callers_view, may_use_logins, require_caller
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.volumes import require_no_adoption
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.nodes import require_version
 from pyswarm.manager.control.order import in_order_of
@@ -62,21 +63,20 @@ from pyswarm.manager.resources.domains.protection import loss_warnings
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.leaving import leave
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.resources.volumes import release_service
-from pyswarm.manager.resources.volumes.managed import with_managed_mounts
-from pyswarm.manager.resources.volumes.paths import with_paths
-from pyswarm.manager.resources.volumes.pins import only_unpins
-from pyswarm.manager.resources.volumes.settings import check_mounts
+from pyswarm.manager.resources.volume_records import release_service
+from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
+from pyswarm.manager.resources.volume_records.paths import with_paths
+from pyswarm.manager.resources.volume_records.pins import only_unpins
+from pyswarm.manager.resources.volume_records.settings import check_mounts
 from pyswarm.manager.resources.zones.secrets import require_no_zone_secret
-from pyswarm.manager.storage.synchronous.refusals import check_service
-from pyswarm.manager.storage.synchronous.warnings import kept_standbys
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_aside, replaced_spec, rolling_back, updated
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import first_status, next_iteration, not_started, updated_status
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 from pyswarm.manager.tasks.orchestrator.version_watch import continues_watch
+from pyswarm.manager.volume_data.synchronous.refusals import check_service
+from pyswarm.manager.volume_data.synchronous.warnings import kept_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -29,6 +29,10 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.users import callers_view, check_object, require_caller
 from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.consensus.state.references import missing_files
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.requests import decoded
@@ -47,14 +51,10 @@ from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.resources.volumes import release_service
-from pyswarm.manager.resources.volumes.managed import with_managed_mounts
-from pyswarm.manager.resources.volumes.settings import check_mounts
-from pyswarm.manager.storage.synchronous.refusals import check_service
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
-from pyswarm.manager.store.state.loop import Slices
-from pyswarm.manager.store.state.references import missing_files
+from pyswarm.manager.resources.volume_records import release_service
+from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
+from pyswarm.manager.resources.volume_records.settings import check_mounts
+from pyswarm.manager.volume_data.synchronous.refusals import check_service
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

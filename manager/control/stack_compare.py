@@ -9,11 +9,11 @@ from pyswarm.common.errors import NotFound
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import ConfigSpec, SecretSpec, Service
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.resources.fileversions.deployed import makes_version
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -7,13 +7,13 @@ from pyswarm.common.errors import NotLeader, PermissionDenied, PyswarmError
 from pyswarm.common.nodes import host_report
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.consensus.leading.forward import NO_LEADER, LeaderCalls
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.leading.forward import NO_LEADER, LeaderCalls
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import NODE_REPORT
 from pyswarm.proto.v1 import control_pb2 as pb

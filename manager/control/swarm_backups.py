@@ -14,11 +14,11 @@ from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.version import VERSION
 from pyswarm.manager.access.audit import Auditor
-from pyswarm.manager.store.leading.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.raft import RaftGeneration, UnlockKeys
-from pyswarm.manager.store.raft.saved import read_log
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.leading.forward import FORWARDED_KEY, forwarded_by, leader_elsewhere, was_forwarded
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.raft import RaftGeneration, UnlockKeys
+from pyswarm.manager.consensus.raft.saved import read_log
+from pyswarm.manager.consensus.state import Store
 from pyswarm.proto.control.streams import messages_of
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import backup_pb2, backup_pb2_grpc

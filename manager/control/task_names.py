@@ -4,7 +4,7 @@ containers."""
 from pyswarm.common.errors import NotFound
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Service, Task
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 def find_task(view: View, ref: str) -> Task:

@@ -10,6 +10,7 @@ from pyswarm.common.runtime.metrics import metrics_text
 from pyswarm.common.types import Service
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_loss_metrics import host_loss_metrics
@@ -17,9 +18,8 @@ from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.monitoring.usage.metrics import node_metrics, service_metrics
 from pyswarm.manager.resources.domains.metrics import domain_metrics
-from pyswarm.manager.storage.backups.metrics import backup_metrics
-from pyswarm.manager.storage.recovery.loss_wording import visible_part
-from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.volume_data.backups.metrics import backup_metrics
+from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

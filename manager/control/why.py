@@ -7,6 +7,9 @@ from msgspec.structs import replace
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import EPOCH, Service, ServiceDiagnosis, Task, TaskDiagnosis, timestamp
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.domains import DomainControl
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
@@ -14,14 +17,11 @@ from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.synchronous import service_notes
-from pyswarm.manager.storage.recovery.loss_wording import service_advice, visible_part
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
 from pyswarm.manager.tasks.scheduler.plan import Snapshot
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task
+from pyswarm.manager.volume_data.recovery.loss_wording import service_advice, visible_part
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

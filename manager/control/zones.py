@@ -9,6 +9,8 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret, timestamp
 from pyswarm.common.types.zone import Zone, ZoneSpec
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
@@ -17,8 +19,6 @@ from pyswarm.manager.resources.zones.provider import ask_provider
 from pyswarm.manager.resources.zones.secrets import require_no_service
 from pyswarm.manager.resources.zones.settings import request_for
 from pyswarm.manager.resources.zones.status import zone_status
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

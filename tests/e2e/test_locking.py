@@ -7,8 +7,8 @@ from support.cluster import Cluster
 from support.env import wait_until
 
 from pyswarm.common.security.unlock_key import parse_unlock_key
-from pyswarm.manager.store.raft import Keyring
-from pyswarm.manager.store.raft.disk import Disk
+from pyswarm.manager.consensus.raft import Keyring
+from pyswarm.manager.consensus.raft.disk import Disk
 
 pytestmark = pytest.mark.e2e
 

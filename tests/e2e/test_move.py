@@ -9,7 +9,7 @@ from support.cluster import Cluster
 from support.env import wait_until
 from support.steps import step
 
-from pyswarm.manager.storage.operations import move
+from pyswarm.manager.volume_data.operations import move
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

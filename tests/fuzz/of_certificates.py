@@ -30,7 +30,7 @@ from pyswarm.manager.ca.authority import node_names, node_subject, requested_key
 from pyswarm.manager.ca.external import CertificateSubject, certificate_from
 from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.cluster.membership.joining import decode_request, new_member, role_of_token
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 
 
 @cache

@@ -8,11 +8,11 @@ from pathlib import Path
 from fuzz.target import Target, scratch
 from pyswarm.common.backups import swarm_file as backup_file
 from pyswarm.common.errors import NewerRelease
-from pyswarm.manager.store.raft import RaftStorageError, records, snapshots
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.entries import REGULAR, SnapshotInfo
-from pyswarm.manager.store.raft.keys import Keyring
-from pyswarm.manager.store.state.machine import CorruptStateError, Machine
+from pyswarm.manager.consensus.raft import RaftStorageError, records, snapshots
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.state.machine import CorruptStateError, Machine
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "state"
 FILE = Path("fuzzed")

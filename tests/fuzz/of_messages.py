@@ -10,7 +10,7 @@ from fuzz.target import NOW, Target, objects
 from pyswarm.common.docker import image_content, log_frames
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import NodeDescription, TaskState, TaskStatus
-from pyswarm.manager.store.raft import messages
+from pyswarm.manager.consensus.raft import messages
 from pyswarm.manager.tasks.dispatcher import wire
 from pyswarm.manager.tasks.images.supply import configured, described
 from pyswarm.overlay.dns import messages as dns

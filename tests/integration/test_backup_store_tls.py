@@ -7,7 +7,7 @@ import pytest
 from support.s3_server import S3Server
 
 from pyswarm.common.errors import FailedPrecondition
-from pyswarm.manager.storage.stores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 
 
 async def test_a_store_works_once_its_ca_is_trusted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

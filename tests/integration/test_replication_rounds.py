@@ -15,9 +15,9 @@ from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.volumes.settings import MIB
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.replicas import promote_order, round_orders
-from pyswarm.manager.storage.operations.steps import Order, decoded
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.replicas import promote_order, round_orders
+from pyswarm.manager.volume_data.operations.steps import Order, decoded
 
 _SEQUENCE = itertools.count(1)
 

@@ -14,9 +14,9 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Volume
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.replicas import promote_order, set_orders
-from pyswarm.manager.storage.operations.steps import Order
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.replicas import promote_order, set_orders
+from pyswarm.manager.volume_data.operations.steps import Order
 
 pytestmark = pytest.mark.long
 NAMES = ("data", "wal")

@@ -15,7 +15,7 @@ from support.slow_link import slow_link
 from pyswarm.common.backupstores import s3_connections
 from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
-from pyswarm.manager.storage.stores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 
 pytestmark = pytest.mark.long
 

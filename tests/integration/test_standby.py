@@ -33,12 +33,12 @@ from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replication import Replica
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.epochs import epoch_label
-from pyswarm.manager.storage.operations import failover, replicas
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.steps import Order, decoded
-from pyswarm.manager.storage.standby import decisions, loop, rounds
-from pyswarm.manager.storage.standby.orders import Orders, volume_of
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.volume_data.operations import failover, replicas
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.steps import Order, decoded
+from pyswarm.manager.volume_data.standby import decisions, loop, rounds
+from pyswarm.manager.volume_data.standby.orders import Orders, volume_of
 
 SETTINGS = VolumeSettings(size_bytes=SIZE_BYTES, standby=1)
 SERVICE = "s" * 25

@@ -2,9 +2,9 @@
 
 from safeguard import Mutant, safeguard
 
-_RELAY = "component/manager/storage/stores/test_relay.py"
-_CATALOG = "unit/manager/storage/backups/test_catalog.py"
-_DAMAGE = "unit/manager/storage/backups/test_damage.py"
+_RELAY = "component/manager/volume_data/backupstores/test_relay.py"
+_CATALOG = "unit/manager/volume_data/backups/test_catalog.py"
+_DAMAGE = "unit/manager/volume_data/backups/test_damage.py"
 _STORES = "unit/common/test_backupstores.py"
 
 MUTANTS: tuple[Mutant, ...] = (

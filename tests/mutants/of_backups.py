@@ -3,9 +3,9 @@
 from safeguard import Mutant, safeguard
 
 _ARCHIVES = "integration/test_backup_archives.py"
-_DEFAULTS = "unit/manager/storage/backups/test_defaults.py"
-_DECISIONS = "unit/manager/storage/backups/test_decisions.py"
-_CLOCKS = "component/manager/storage/backups/test_wrong_clocks.py"
+_DEFAULTS = "unit/manager/volume_data/backups/test_defaults.py"
+_DECISIONS = "unit/manager/volume_data/backups/test_decisions.py"
+_CLOCKS = "component/manager/volume_data/backups/test_wrong_clocks.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -94,7 +94,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_record",
         "if any(b.snapshot.id == snapshot.id and",
         "if any(False and",
-        "component/manager/storage/backups/test_backup_operations.py::test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one",
+        "component/manager/volume_data/backups/test_backup_operations.py::test_a_node_cannot_pass_off_an_earlier_backup_as_a_new_one",
     ),
     safeguard(
         "standby-replaced-by-backup",
@@ -102,7 +102,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_restores",
         "elif volume.settings.standby and copies and",
         "elif False and",
-        "unit/manager/storage/stores/test_recovery.py::test_a_backup_does_not_replace_a_newer_standby",
+        "unit/manager/volume_data/backupstores/test_recovery.py::test_a_backup_does_not_replace_a_newer_standby",
     ),
     safeguard(
         "failed-restore-forgotten",
@@ -110,6 +110,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "_end_failed_restores",
         "if schedule.must_stay(tx.view, volume):",
         "if False:",
-        "component/manager/storage/backups/test_backup_operations.py::test_a_failed_restore_holds_its_tasks_until_the_next_one",
+        "component/manager/volume_data/backups/test_backup_operations.py::test_a_failed_restore_holds_its_tasks_until_the_next_one",
     ),
 )

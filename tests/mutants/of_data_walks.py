@@ -2,7 +2,7 @@
 
 from safeguard import Edit, Mutant, safeguard
 
-_WALKS = "component/manager/storage/test_data_walks.py::test_no_data_is_lost"
+_WALKS = "component/manager/volume_data/test_data_walks.py::test_no_data_is_lost"
 
 MUTANTS: tuple[Mutant, ...] = (
     Mutant(

@@ -2,7 +2,7 @@
 
 from safeguard import Mutant, safeguard
 
-_MANAGERS = "component/manager/resources/volumes/test_image_volumes.py"
+_MANAGERS = "component/manager/resources/volume_records/test_image_volumes.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

@@ -86,6 +86,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "Applier._apply",
         " or len(command) > _LARGE_ENTRY_BYTES",
         "",
-        "unit/manager/store/raft/test_applier.py::test_the_loop_runs_between_large_entries",
+        "unit/manager/consensus/raft/test_applier.py::test_the_loop_runs_between_large_entries",
     ),
 )

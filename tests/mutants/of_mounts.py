@@ -117,7 +117,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "HostSearch.find",
         "            require_bind(require_caller(view, ORIGIN.get()))\n",
         "",
-        "component/manager/resources/volumes/test_finding_hosts.py"
+        "component/manager/resources/volume_records/test_finding_hosts.py"
         "::test_an_operator_learns_of_no_path_and_labels_no_volume_for_another_stack",
     ),
 )

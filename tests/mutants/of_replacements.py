@@ -2,7 +2,7 @@
 
 from safeguard import Mutant, safeguard
 
-_OPERATION = "component/manager/storage/backups/test_replacement.py"
+_OPERATION = "component/manager/volume_data/backups/test_replacement.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

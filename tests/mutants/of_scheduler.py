@@ -2,8 +2,8 @@
 
 from safeguard import CONTROL, FILTERS, PLACES, TREE, VOLUMES, Mutant, safeguard
 
-REJOIN = "component/manager/resources/volumes/test_volumes_rejoin.py"
-IDENTITY = "component/manager/resources/volumes/test_volumes_identity.py"
+REJOIN = "component/manager/resources/volume_records/test_volumes_rejoin.py"
+IDENTITY = "component/manager/resources/volume_records/test_volumes_identity.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

@@ -3,7 +3,7 @@
 from safeguard import Mutant, safeguard
 
 STORE, TASKS = "integration/test_volume_store.py", "integration/test_task_volumes.py"
-SIZED = "component/manager/resources/volumes/test_volumes_sized.py"
+SIZED = "component/manager/resources/volume_records/test_volumes_sized.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

@@ -3,11 +3,11 @@
 from safeguard import Mutant, safeguard
 
 _COPIES = "integration/test_replication_copies.py"
-_NODE = "component/manager/storage/recovery/test_node_failover.py"
-_PLAN = "unit/manager/storage/standby/test_standby_plan.py"
-_CALLS = "component/manager/storage/test_synchronous_calls.py"
-_RECOVERY = "component/manager/storage/test_synchronous_recovery.py"
-_FAILOVER = "component/manager/storage/test_synchronous_failover.py"
+_NODE = "component/manager/volume_data/recovery/test_node_failover.py"
+_PLAN = "unit/manager/volume_data/standby/test_standby_plan.py"
+_CALLS = "component/manager/volume_data/test_synchronous_calls.py"
+_RECOVERY = "component/manager/volume_data/test_synchronous_recovery.py"
+_FAILOVER = "component/manager/volume_data/test_synchronous_failover.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -72,7 +72,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "VolumeControl._remove_one",
         "        if has_standby and is_lost:",
         "        if False:",
-        "component/manager/resources/volumes/test_volumes_last_copy.py",
+        "component/manager/resources/volume_records/test_volumes_last_copy.py",
     ),
     safeguard(
         "source-removed-unchecked",
@@ -80,7 +80,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "_await_tasks",
         "and not has_started and",
         "and False and",
-        "component/manager/storage/operations/test_move.py",
+        "component/manager/volume_data/operations/test_move.py",
     ),
     safeguard(
         "filled-copy-on-own-node-dropped",

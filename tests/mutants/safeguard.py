@@ -6,23 +6,26 @@ once. ``tests`` are files or ``FILE::FUNCTION``, with as many of their directori
 
 from typing import NamedTuple
 
-FOLLOWING, LEADING = "unit/manager/store/raft/test_following.py", "unit/manager/store/raft/test_leading.py"
-VOTING, LAST_SEEN = "unit/manager/store/raft/test_voting.py", "unit/manager/store/raft/test_last_seen.py"
-CORE = "unit/manager/store/raft/test_core.py"
+FOLLOWING, LEADING = "unit/manager/consensus/raft/test_following.py", "unit/manager/consensus/raft/test_leading.py"
+VOTING, LAST_SEEN = "unit/manager/consensus/raft/test_voting.py", "unit/manager/consensus/raft/test_last_seen.py"
+CORE = "unit/manager/consensus/raft/test_core.py"
 JOURNAL, SNAPSHOTS, DISK = (
-    "unit/manager/store/raft/test_journal.py",
-    "unit/manager/store/raft/test_snapshots.py",
-    "unit/manager/store/raft/test_disk.py",
+    "unit/manager/consensus/raft/test_journal.py",
+    "unit/manager/consensus/raft/test_snapshots.py",
+    "unit/manager/consensus/raft/test_disk.py",
 )
-KEYS, SIM_DISK = "unit/manager/store/raft/test_keys.py", "sim/test_disk.py"
-CLUSTER, ROLLBACK = "component/manager/store/raft/test_cluster.py", "component/manager/store/raft/test_rollback.py"
-RAFT_DISKS = "component/manager/store/raft/test_disks.py"
-STORE, APPLYING = "unit/manager/store/state/test_store.py", "unit/manager/store/state/test_apply.py"
+KEYS, SIM_DISK = "unit/manager/consensus/raft/test_keys.py", "sim/test_disk.py"
+CLUSTER, ROLLBACK = (
+    "component/manager/consensus/raft/test_cluster.py",
+    "component/manager/consensus/raft/test_rollback.py",
+)
+RAFT_DISKS = "component/manager/consensus/raft/test_disks.py"
+STORE, APPLYING = "unit/manager/consensus/state/test_store.py", "unit/manager/consensus/state/test_apply.py"
 ROLES, BACKUP = "component/daemon/test_roles.py", "component/manager/cluster/test_backup.py"
 FORMATS = "component/manager/cluster/test_formats.py"
 ORDERS = "component/manager/cluster/test_rescue.py"
 RESCUE, PEERS, GROUP = (
-    "unit/manager/store/raft/test_rescue.py",
+    "unit/manager/consensus/raft/test_rescue.py",
     "component/manager/cluster/test_peers.py",
     "component/manager/cluster/test_group.py",
 )
@@ -55,18 +58,18 @@ STATUSES, WAKES = (
     "unit/manager/tasks/dispatcher/test_assignments.py",
     "unit/manager/tasks/orchestrator/test_timers.py",
 )
-LOOPS, LARGE_SPECS = "component/manager/tasks/test_loops.py", "component/manager/store/test_large_specs.py"
+LOOPS, LARGE_SPECS = "component/manager/tasks/test_loops.py", "component/manager/consensus/test_large_specs.py"
 SERVICE_ROLLBACKS, DEPENDENCIES = (
     "component/manager/tasks/orchestrator/test_rollbacks.py",
     "component/manager/tasks/orchestrator/test_dependencies.py",
 )
-LEADERS = "component/manager/store/test_clocks_and_leaders.py"
+LEADERS = "component/manager/consensus/test_clocks_and_leaders.py"
 PLACES, FILTERS, TREE = (
     "unit/manager/tasks/scheduler/test_plan.py",
     "unit/manager/tasks/scheduler/test_filters.py",
     "unit/manager/tasks/scheduler/test_index.py",
 )
-VOLUMES = "unit/manager/resources/volumes/test_volumes_mounts.py"
+VOLUMES = "unit/manager/resources/volume_records/test_volumes_mounts.py"
 CONTROL = "component/manager/control/test_model.py"
 
 

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from pyswarm.common.types import Config
-from pyswarm.manager.store.raft.messages import Append, SnapshotChunk, Vote, VoteReply, decode
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.entry import decode_entry, decode_snapshot
+from pyswarm.manager.consensus.raft.messages import Append, SnapshotChunk, Vote, VoteReply, decode
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.entry import decode_entry, decode_snapshot
 from sim.linearizable import Operation, is_linearizable
 
 #: Messages that the product logs when a rule of Raft is broken.

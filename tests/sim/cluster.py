@@ -7,10 +7,10 @@ from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, TypeVar
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.manager.store.raft import Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.driver import FinishStep, Next, TakeStep
-from pyswarm.manager.store.raft.types import RaftStorageError, StorageFullError
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.driver import FinishStep, Next, TakeStep
+from pyswarm.manager.consensus.raft.types import RaftStorageError, StorageFullError
+from pyswarm.manager.consensus.state import Store
 from sim.checks import Checks, Observed
 from sim.disk import Platter, SimDisk
 from sim.loop import NOBODY, Process, SimLoop

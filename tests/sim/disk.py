@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pyswarm.manager.store.raft.disk import DirectoryLock, Disk
-from pyswarm.manager.store.raft.types import RaftStorageError
+from pyswarm.manager.consensus.raft.disk import DirectoryLock, Disk
+from pyswarm.manager.consensus.raft.types import RaftStorageError
 from sim.loop import PowerCut, Process
 
 SECTOR_BYTES = 512

@@ -22,8 +22,8 @@ from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.security.tls import PeerIdentity
 from pyswarm.common.types import Cluster, NodeDescription, NodeState, Service
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.resources.allocator import Allocator
-from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.dispatcher.dispatcher import Dispatcher
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.orchestrator import Orchestrator

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.manager.store.raft import Member, RaftConfig
-from pyswarm.manager.store.raft.entries import REGULAR, SnapshotInfo
-from pyswarm.manager.store.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft import Member, RaftConfig
+from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
+from pyswarm.manager.consensus.raft.storage import Storage, open_storage
 from sim.disk import SECTOR_BYTES, Platter, SimDisk
 from sim.loop import PowerCut, Process
 

@@ -11,8 +11,8 @@ import msgspec
 
 from pyswarm.common.errors import OutcomeUnknown, PyswarmError
 from pyswarm.common.types import Config, ConfigSpec, timestamp
-from pyswarm.manager.store.state.entry import decode_outcomes, encode_entry, encode_record
-from pyswarm.manager.store.state.transaction import Transaction
+from pyswarm.manager.consensus.state.entry import decode_outcomes, encode_entry, encode_record
+from pyswarm.manager.consensus.state.transaction import Transaction
 from sim.checks import Checks, value_of
 from sim.cluster import PROPOSE_TIMEOUT_S, TIMEOUT_S, Cluster, Gone, Machine
 from sim.linearizable import ANY, Operation

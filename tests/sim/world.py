@@ -12,7 +12,7 @@ import msgspec
 import structlog
 
 from pyswarm.common.errors import PyswarmError
-from pyswarm.manager.store.raft import Member
+from pyswarm.manager.consensus.raft import Member
 from sim.checks import ALARMS, COUNTED, Checks, Violation, canonical
 from sim.cluster import Cluster, Gone, Machine
 from sim.faults import Faults

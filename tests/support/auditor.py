@@ -22,9 +22,9 @@ from pyswarm.common.types import (
     Volume,
 )
 from pyswarm.common.types.task import MADE_BY_REBALANCE
-from pyswarm.manager.resources.volumes import named_volumes
-from pyswarm.manager.resources.volumes.mounts import follows
-from pyswarm.manager.store.state import Event, Store, StoreLoop, View
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
+from pyswarm.manager.resources.volume_records import named_volumes
+from pyswarm.manager.resources.volume_records.mounts import follows
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED

@@ -18,8 +18,8 @@ from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus, Service
+from pyswarm.manager.consensus.state import StoreLoop
 from pyswarm.manager.resources.allocator import Allocator
-from pyswarm.manager.store.state import StoreLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper
 from pyswarm.manager.tasks.scheduler import Scheduler
 from support.fake_agents import FakeAgents

@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     TaskState,
     timestamp,
 )
-from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.tasks.dispatcher.liveness import described
 from pyswarm.manager.tasks.dispatcher.statuses import next_status
 from pyswarm.manager.tasks.scheduler.requirements import host_ports

@@ -11,7 +11,7 @@ from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 
 class FeedHost:

@@ -14,12 +14,12 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types.operation import Operation
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.operations.steps import Kind
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.watch import Watch
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.watch import Watch
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.loop import OperationLoop
+from pyswarm.manager.volume_data.operations.steps import Kind
 from pyswarm.proto.jobs import Action
 from support.fake_engine import FakeEngine
 from support.feed_hosts import FeedHost, all_ready, query_feed

@@ -13,7 +13,7 @@ from pyswarm.common.types.container import Mount
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.service import ResourceRequirements
 from pyswarm.common.types.volume import VolumeSettings
-from pyswarm.manager.resources.volumes import volume_id
+from pyswarm.manager.resources.volume_records import volume_id
 from support import status_world
 from support.status_world import ago
 

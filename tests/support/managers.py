@@ -31,6 +31,7 @@ from pyswarm.common.types import (
     NodeRole,
     NodeSpec,
 )
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.nodes import Managers
 from pyswarm.manager.control.servicer import ControlServicer
@@ -41,12 +42,11 @@ from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineLinksServicer, 
 from pyswarm.manager.nodes.logs import LogBroker, LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodes.queries import NodeQueriesServicer, QueryBroker
 from pyswarm.manager.nodes.streams.hub import StreamHub
-from pyswarm.manager.storage.stores.buckets import Buckets
-from pyswarm.manager.storage.stores.relay import RepositoryRelay
-from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.manager.tasks.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache, LayerCacheLimits
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor

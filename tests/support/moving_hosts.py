@@ -14,13 +14,13 @@ from pyswarm.common.types import Service
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import Operation, OperationStatus
+from pyswarm.manager.consensus.state import StoreLoop, Transaction
 from pyswarm.manager.control.operations import OperationControl
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.kinds import KINDS
-from pyswarm.manager.storage.operations import move
-from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.operations.steps import Order
-from pyswarm.manager.store.state import StoreLoop, Transaction
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.operations import move
+from pyswarm.manager.volume_data.operations.loop import OperationLoop
+from pyswarm.manager.volume_data.operations.steps import Order
 from pyswarm.proto.v1 import control_pb2 as pb
 from support.control_calls import CONTEXT
 from support.swarm import SoleLeader, Swarm, service_spec

@@ -12,8 +12,8 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     replicated_ports,
     service_entry,
 )
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.protection import names_with_protected_path
-from pyswarm.manager.store.state import View
 from pyswarm.overlay.etcd.model import EndpointEntry, EntryKey, OverlayState
 
 

@@ -4,11 +4,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from pyswarm.manager.store.raft import Member, RaftConfig
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.engine import RaftEngine
-from pyswarm.manager.store.raft.entries import REGULAR
-from pyswarm.manager.store.raft.messages import (
+from pyswarm.manager.consensus.raft import Member, RaftConfig
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.engine import RaftEngine
+from pyswarm.manager.consensus.raft.entries import REGULAR
+from pyswarm.manager.consensus.raft.messages import (
     Append,
     AppendAck,
     LastSeenReply,
@@ -17,8 +17,8 @@ from pyswarm.manager.store.raft.messages import (
     Vote,
     VoteReply,
 )
-from pyswarm.manager.store.raft.stock import CANDIDATE, LEADER
-from pyswarm.manager.store.raft.storage import open_storage
+from pyswarm.manager.consensus.raft.stock import CANDIDATE, LEADER
+from pyswarm.manager.consensus.raft.storage import open_storage
 
 
 def members(*names: str) -> tuple[Member, ...]:

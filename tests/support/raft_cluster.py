@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from pyswarm.common.errors import NewerRelease, NotLeader, OutcomeUnknown, Unavailable
-from pyswarm.manager.store.raft import Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.messages import Message, decode, encode
+from pyswarm.manager.consensus.raft import Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.messages import Message, decode, encode
 from support.deadline import Deadline, pace
 
 

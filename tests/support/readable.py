@@ -3,11 +3,11 @@
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.manager.store.raft import Keyring, UnlockKeys
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.encryptedfile import decrypt_all
-from pyswarm.manager.store.raft.journal import RaftJournal
-from pyswarm.manager.store.raft.records import SegmentScan, decode_segment_header
+from pyswarm.manager.consensus.raft import Keyring, UnlockKeys
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.encryptedfile import decrypt_all
+from pyswarm.manager.consensus.raft.journal import RaftJournal
+from pyswarm.manager.consensus.raft.records import SegmentScan, decode_segment_header
 
 
 def content_of(folder: Path) -> bytes:

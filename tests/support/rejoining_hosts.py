@@ -9,13 +9,13 @@ from pyswarm.common.errors import PyswarmError, error_from_code
 from pyswarm.common.security.node_proof import NodeProof, sign_proof
 from pyswarm.common.types import Cluster, NodeState, Service, VolumeInfo, timestamp
 from pyswarm.common.types.container import Mount
+from pyswarm.manager.consensus.state import StoreLoop, Transaction
 from pyswarm.manager.control.nodes import NodeControl
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.nodes.queries import Answers
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
-from pyswarm.manager.store.state import StoreLoop, Transaction
+from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
 from pyswarm.proto import queries
 from pyswarm.proto.queries import Query, decode_body, encode_body

@@ -11,8 +11,8 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import BTRFS, MIN_SIZE_BYTES
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.kinds import KINDS
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.volume_data.kinds import KINDS
 from support.job_hosts import JobCluster, running
 from support.sized_volumes import volume_store
 

@@ -21,11 +21,11 @@ from pyswarm.common.types.conversion import CONVERSION
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.storage.backups import records, schedule
-from pyswarm.manager.storage.kinds import KINDS
-from pyswarm.manager.storage.operations import steps
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.volume_data.backups import records, schedule
+from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.operations import steps
 from support.stack_world import StackWorld, labels
 
 STORE = "offsite"

@@ -36,10 +36,10 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.users.isolation import isolated_stacks
 from pyswarm.manager.cluster.overlaymap.entries import endpoints_of, network_entry, service_entry
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.resources.volumes.claims import keep
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.references import file_content
+from pyswarm.manager.resources.volume_records.claims import keep
 from pyswarm.overlay.dns.answers import A, ClusterNames
 from pyswarm.overlay.etcd.model import OverlayState
 from support.user_api import UserApi, serving_users

@@ -8,7 +8,7 @@ from pyswarm.common.types import (
     ServiceSpec,
     TaskSpec,
 )
-from pyswarm.manager.store.state import Store, Transaction, entry
+from pyswarm.manager.consensus.state import Store, Transaction, entry
 
 
 def service(id: str, name: str, image: str = "busybox") -> Service:

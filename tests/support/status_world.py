@@ -28,14 +28,14 @@ from pyswarm.common.types import (
 from pyswarm.common.types.service import Dependency, NetworkAttachmentConfig, ServiceExtras
 from pyswarm.common.types.status import SwarmStatus
 from pyswarm.common.types.task import ContainerStatus
+from pyswarm.manager.consensus.state import Stored, View
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.status.report import Facts, swarm_status
 from pyswarm.manager.monitoring.status.services import examine
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.storage.recovery.host_loss import LossPlanner
-from pyswarm.manager.store.state import Stored, View
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.tasks.dispatcher.liveness import SILENT_MESSAGE
 from pyswarm.manager.tasks.orchestrator import actions
+from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 DAY_S = 24 * 3600

@@ -3,7 +3,7 @@
 import asyncio
 
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 
 
 class LocalProposer:

@@ -23,10 +23,10 @@ from pyswarm.common.types import (
     UpdateConfig,
     Version,
 )
+from pyswarm.manager.consensus.state import StoreLoop, Transaction
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.store.state import StoreLoop, Transaction
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
 from support.auditor import Auditor

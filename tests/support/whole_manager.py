@@ -15,9 +15,9 @@ from pyswarm.common.types import Cluster, NodeAvailability, NodeDescription
 from pyswarm.daemon.membership import join_client
 from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
+from pyswarm.manager.consensus.raft import Keyring
+from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.manager import Manager, ManagerConfig
-from pyswarm.manager.store.raft import Keyring
-from pyswarm.manager.store.raft.disk import Disk
 from pyswarm.proto.control.client import ControlClient
 from support.etcd_lab import free_port
 from support.managers import eventually

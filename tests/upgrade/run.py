@@ -23,7 +23,7 @@ from support.steps import step  # noqa: E402
 
 from pyswarm.common.backups.swarm_file import decode_backup  # noqa: E402
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT  # noqa: E402
-from pyswarm.manager.store.state.entry import schema_of  # noqa: E402
+from pyswarm.manager.consensus.state.entry import schema_of  # noqa: E402
 
 HOSTS = ("h1", "h2", "h3")
 OLD_WORKER, NEW_WORKER = WORKERS = "h4", "h5"

@@ -1,4 +1,4 @@
-"""The jobs of a move (``manager.storage.operations.move``).
+"""The jobs of a move (``manager.volume_data.operations.move``).
 
 No task can mount a copy before it is installed. That of a plain volume is a volume of the engine under another
 name, whose directory is renamed in the end; that of an xfs volume is marked as incomplete. That of a path is in

@@ -13,8 +13,8 @@ from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access.audit.request import AuditedRequest, attributed, hostname_of
 from pyswarm.manager.access.audit.trail import AuditTrail
 from pyswarm.manager.access.users import require_caller, require_role
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.requester import acting_for
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.requester import acting_for
 
 T = TypeVar("T")
 

@@ -10,9 +10,9 @@ from pyswarm.common.security.origin import Origin
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access.users import check_change, require_caller
-from pyswarm.manager.store.state import Stored, Transaction, View
-from pyswarm.manager.store.state.entry import KINDS
-from pyswarm.manager.store.state.naming import name_of
+from pyswarm.manager.consensus.state import Stored, Transaction, View
+from pyswarm.manager.consensus.state.entry import KINDS
+from pyswarm.manager.consensus.state.naming import name_of
 
 #: A method that changes something is called by a verb and a kind of object.
 _METHOD = re.compile(r"([A-Z][a-z]+)([A-Z]\w*)")

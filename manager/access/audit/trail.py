@@ -12,8 +12,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import is_number
 from pyswarm.common.types import ClusterEvent
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.notes import is_refusal
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.notes import is_refusal
 
 log = get_logger("audit")
 

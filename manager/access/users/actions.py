@@ -19,7 +19,7 @@ from pyswarm.common.types.user import MAX_USERS, ROLES
 from pyswarm.manager.access.users.authority import certify, create_authority
 from pyswarm.manager.access.users.domains import parse_patterns
 from pyswarm.manager.access.users.rights import USER_PERMISSIONS
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.consensus.state import Store, Transaction, View
 
 T = TypeVar("T")
 

@@ -17,9 +17,9 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.settings import own_options, with_options
 from pyswarm.manager.access.users.visibility import stacks_in_words
-from pyswarm.manager.resources.volumes.managed import volumes_of_slot
-from pyswarm.manager.resources.volumes.mounts import follows
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.managed import volumes_of_slot
+from pyswarm.manager.resources.volume_records.mounts import follows
 
 #: The names of so many slots' volumes are worked out. Further slots count as if they had volumes of their own.
 _MAX_SLOTS = 64

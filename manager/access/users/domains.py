@@ -8,9 +8,9 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, Service, User
 from pyswarm.manager.access.users.visibility import sees, stacks_in_words
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.domains import sharing_names
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.domains import sharing_names
 
 MAX_PATTERNS = 100
 

@@ -2,7 +2,7 @@
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, ServiceSpec
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 def isolated_stacks(view: View) -> frozenset[str]:

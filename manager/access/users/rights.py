@@ -14,10 +14,10 @@ from pyswarm.manager.access.users.isolation import is_named_for_stack
 from pyswarm.manager.access.users.patterns import reads_labels
 from pyswarm.manager.access.users.visibility import sees, stack_of, stacks_in_words, view_for
 from pyswarm.manager.access.users.volumes import require_own_volumes
+from pyswarm.manager.consensus.state import Stored, Transaction, View
+from pyswarm.manager.consensus.state.references import file_object, users_of
 from pyswarm.manager.resources.fileversions.following import followed
-from pyswarm.manager.resources.volumes.sidecars import sharing_network
-from pyswarm.manager.store.state import Stored, Transaction, View
-from pyswarm.manager.store.state.references import file_object, users_of
+from pyswarm.manager.resources.volume_records.sidecars import sharing_network
 
 #: Lets an operator's services use the swarm's own credentials for registries.
 LOGINS = "registry-login"

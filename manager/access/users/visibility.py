@@ -18,9 +18,9 @@ from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
 from pyswarm.manager.access.users.isolation import find_dependency
-from pyswarm.manager.store.state import Stored, View
-from pyswarm.manager.store.state.references import file_versions
-from pyswarm.manager.store.state.tables import (
+from pyswarm.manager.consensus.state import Stored, View
+from pyswarm.manager.consensus.state.references import file_versions
+from pyswarm.manager.consensus.state.tables import (
     FileT,
     FileTable,
     Index,

@@ -14,7 +14,7 @@ from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, VolumeInfo
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
 from pyswarm.manager.access.users.visibility import stacks_in_words
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 class _Use(NamedTuple):

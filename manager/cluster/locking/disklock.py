@@ -18,9 +18,9 @@ from pyswarm.common.types import Cluster
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
-from pyswarm.manager.store.raft import Keyring, RaftNode
-from pyswarm.manager.store.raft.types import StorageFullError
-from pyswarm.manager.store.state import Store, Watch
+from pyswarm.manager.consensus.raft import Keyring, RaftNode
+from pyswarm.manager.consensus.raft.types import StorageFullError
+from pyswarm.manager.consensus.state import Store, Watch
 
 log = get_logger("locking")
 

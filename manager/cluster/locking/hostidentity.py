@@ -15,7 +15,7 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.security.cipher import WrongKeyError
 from pyswarm.common.security.tls import CERTIFICATE, TLSIdentity
 from pyswarm.common.system.durable import link_durably, remove_durably, write_durably
-from pyswarm.manager.store.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.keys import Keyring
 
 _PURPOSE = "identity"
 

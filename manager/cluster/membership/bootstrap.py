@@ -10,11 +10,11 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.cipher import WrongKeyError
 from pyswarm.common.system.durable import write_durably
 from pyswarm.common.types import Cluster, Network, Node
+from pyswarm.manager.consensus.raft import Keyring
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.allocator.ingress import INGRESS
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.subnets import allocate_network, keeps_first_subnet
-from pyswarm.manager.store.raft import Keyring
-from pyswarm.manager.store.state import Store, Transaction
 
 log = get_logger("bootstrap")
 

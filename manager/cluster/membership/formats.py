@@ -16,9 +16,9 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Cluster
-from pyswarm.manager.store.leading.leadership import not_leader
-from pyswarm.manager.store.raft import RaftNode
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.consensus.leading.leadership import not_leader
+from pyswarm.manager.consensus.raft import RaftNode
+from pyswarm.manager.consensus.state import Store, Transaction
 
 log = get_logger("formats")
 

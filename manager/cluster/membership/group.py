@@ -9,9 +9,9 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import ManagerStatus, Node, NodeRole
-from pyswarm.manager.store.leading.forward import NO_LEADER
-from pyswarm.manager.store.raft import RaftNode
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.consensus.leading.forward import NO_LEADER
+from pyswarm.manager.consensus.raft import RaftNode
+from pyswarm.manager.consensus.state import Store, Transaction, View
 
 log = get_logger("managers")
 

@@ -54,15 +54,15 @@ from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
 from pyswarm.manager.cluster.membership.formats import require_reader
 from pyswarm.manager.cluster.membership.join_listener import HTTP_LIMITS, JoinListener
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.nodes.nat import require_reachable, translated_addr
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import require_unpublished
 from pyswarm.manager.resources.allocator.transports import refuse_older_host
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction
-from pyswarm.manager.store.state.requester import acting_for
 from pyswarm.manager.tasks.dispatcher.underlay import (
     check_data_path_free,
     check_underlay_addr,

@@ -8,10 +8,10 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.durable import write_durably
-from pyswarm.manager.store.raft import Keyring, Member, RaftGeneration, RaftNode, parse_raft_generation
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.meta import is_set_up
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftGeneration, RaftNode, parse_raft_generation
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.meta import is_set_up
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 

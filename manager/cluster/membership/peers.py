@@ -20,8 +20,8 @@ from pyswarm.common.runtime.loop_calls import LoopCalls
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult, tcp_probe
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
 from pyswarm.common.text import is_number
-from pyswarm.manager.store.raft import RaftGeneration, parse_raft_generation
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.raft import RaftGeneration, parse_raft_generation
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.proto.errors import answered, error_from_rpc
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 
@@ -58,7 +58,7 @@ class _Peer:
 
 
 class PeerNetwork:
-    """Implements ``manager.store.raft.PeerSender``.
+    """Implements ``manager.consensus.raft.PeerSender``.
 
     The callbacks run on the event loop. ``on_connected`` gets the node id of a peer that accepted the stream,
     ``on_ended`` that of a peer whose process ended: its stream broke, and no process listens at its address.

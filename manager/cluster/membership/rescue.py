@@ -1,9 +1,9 @@
 """Changes the replicated store after ``--force-new-cluster``, when this node is the only manager.
 
-Before that, ``manager.store.raft.storage`` has made this node the only member of the Raft log. Services, tasks,
-networks, secrets, tokens and the CA stay as they are. The other managers become workers in the store, so that
-their certificates are no longer accepted as those of managers. etcd is bootstrapped again, as its quorum was that
-of the managers.
+Before that, ``manager.consensus.raft.storage`` has made this node the only member of the Raft log. Services,
+tasks, networks, secrets, tokens and the CA stay as they are. The other managers become workers in the store, so
+that their certificates are no longer accepted as those of managers. etcd is bootstrapped again, as its quorum was
+that of the managers.
 """
 
 from pathlib import Path
@@ -16,14 +16,14 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import read_struct, remove_durably
 from pyswarm.common.types import ManagerStatus, Node, NodeRole, NodeState
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
+from pyswarm.manager.consensus.raft import RaftStorageError
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.meta import load_meta
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.operations.steps import aborted, unfinished
-from pyswarm.manager.storage.synchronous.records import mark_restored
-from pyswarm.manager.store.raft import RaftStorageError
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.meta import load_meta
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.operations.steps import aborted, unfinished
+from pyswarm.manager.volume_data.synchronous.records import mark_restored
 from pyswarm.overlay.etcd.controller import decode_plan, encode_plan
 
 log = get_logger("rescue")

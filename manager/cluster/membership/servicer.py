@@ -16,10 +16,10 @@ from pyswarm.common.text import is_number
 from pyswarm.common.types import Cluster, ManagerStatus, NodeRole
 from pyswarm.manager.cluster.membership.formats import Formats
 from pyswarm.manager.cluster.membership.peers import PeerReceiver
+from pyswarm.manager.consensus.leading.leadership import not_leader
+from pyswarm.manager.consensus.raft import Member, RaftNode
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.allocator.ports import require_unpublished
-from pyswarm.manager.store.leading.leadership import not_leader
-from pyswarm.manager.store.raft import Member, RaftNode
-from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.overlay.etcd.server import CLIENT_PORT, PEER_PORT
 from pyswarm.proto.errors import error_from_rpc, errors_to_caller
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc

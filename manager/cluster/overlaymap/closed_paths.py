@@ -5,8 +5,8 @@ path as protected, and those of release 0.4 keep it closed too.
 """
 
 from pyswarm.common.types import DomainOptions, DomainTarget
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.closed_paths import closed_paths
-from pyswarm.manager.store.state import View
 from pyswarm.overlay.etcd.model import ServiceEntry
 
 #: Its id, and its name in the log of requests. No service can have either.

@@ -18,8 +18,8 @@ from pyswarm.common.security.credentials import is_locked
 from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import NodeRole, NodeState
 from pyswarm.manager.cluster.overlaymap.sync import OverlaySync, OverlaySyncMetrics
-from pyswarm.manager.store.raft import RaftNode
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.consensus.raft import RaftNode
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
 from pyswarm.overlay.etcd.controller import (

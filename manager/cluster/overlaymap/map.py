@@ -20,10 +20,10 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     restricted_ports,
     service_entry,
 )
+from pyswarm.manager.consensus.state import Event, Store
+from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
-from pyswarm.manager.store.state import Event, Store
-from pyswarm.manager.store.state.tables import Table
 from pyswarm.overlay.etcd.model import (
     EndpointEntry,
     EntryKey,

@@ -11,8 +11,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
-from pyswarm.manager.store.state import ResyncRequired, Store, Watch
-from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.consensus.state import ResyncRequired, Store, Watch
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.overlay.etcd.errors import EtcdError, EtcdFenced
 from pyswarm.overlay.etcd.model import EntryKey
 from pyswarm.overlay.etcd.writer import EtcdWriter

@@ -16,20 +16,20 @@ from pyswarm.common.types.deployment import (
     DeploymentState,
 )
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
-from pyswarm.manager.storage.backups.records import BACKUP
-from pyswarm.manager.storage.operations.steps import unfinished
-from pyswarm.manager.storage.projects import restore
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
-from pyswarm.manager.store.state.transaction import ChangeTooLarge
 from pyswarm.manager.tasks.deployments import records
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, rollback_target
 from pyswarm.manager.tasks.deployments.snapshot import Snapshot, take_snapshot
 from pyswarm.manager.tasks.images.holders import holders, is_local
+from pyswarm.manager.volume_data.backups.records import BACKUP
+from pyswarm.manager.volume_data.operations.steps import unfinished
+from pyswarm.manager.volume_data.projects import restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -17,8 +17,8 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
 from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb

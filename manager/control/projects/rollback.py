@@ -19,6 +19,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import NetworkSpec
 from pyswarm.common.types.deployment import FileStep, RollbackPlan
 from pyswarm.manager.access.audit import Auditor
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
@@ -28,14 +30,12 @@ from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
-from pyswarm.manager.storage.projects import restore
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
 from pyswarm.manager.tasks.deployments.history import attempts, history_of
 from pyswarm.manager.tasks.deployments.rollback import plan_rollback, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.images.holders import is_local
+from pyswarm.manager.volume_data.projects import restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

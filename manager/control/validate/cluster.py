@@ -6,9 +6,9 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Resources, ServiceSpec, TaskSpec
 from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate.placement import idle_preferences, in_words
 from pyswarm.manager.control.validate.sidecars import check_sidecar, sidecar_warnings
-from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.scheduler import constraints
 
 #: The spec of a service by its name; None if there is none.

@@ -22,10 +22,10 @@ from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.services.known_labels import refuse_misspelt_protection
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.domains import port_conflicts, proxy_ports, sharing_names
 from pyswarm.manager.resources.allocator.domains import port_refusal
 from pyswarm.manager.resources.domains.protection import unreachable_proxies, wildcard_warnings
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.domains import port_conflicts, proxy_ports, sharing_names
 from pyswarm.manager.tasks.scheduler import constraints
 
 

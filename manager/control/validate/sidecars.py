@@ -7,8 +7,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import abridged, excerpt
 from pyswarm.common.types import ServiceSpec
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
-from pyswarm.manager.resources.volumes.sidecars import owner_name, sharing_network, why_no_owner
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.sidecars import owner_name, sharing_network, why_no_owner
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:

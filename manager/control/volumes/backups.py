@@ -35,20 +35,20 @@ from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.rights import require_bind
 from pyswarm.manager.access.users.volumes import require_own_volumes
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
-from pyswarm.manager.resources.volumes.copies import remedies, volume_ref
-from pyswarm.manager.resources.volumes.image_mounts import with_former_mount
-from pyswarm.manager.resources.volumes.settings import check_settings
-from pyswarm.manager.resources.volumes.stranded import hostname_of
-from pyswarm.manager.storage.backups import create, read, records, replacement, restore, verify
-from pyswarm.manager.storage.operations.steps import require_upgraded
-from pyswarm.manager.storage.stores import ensure_recovery_key, require_store
-from pyswarm.manager.storage.synchronous.refusals import check_new
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
+from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
+from pyswarm.manager.resources.volume_records.settings import check_settings
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import create, read, records, replacement, restore, verify
+from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.operations.steps import require_upgraded
+from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

@@ -15,14 +15,14 @@ from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, Baseline
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.stranded import hostname_of
-from pyswarm.manager.storage.operations import steps, sync
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.operations import steps, sync
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import COMPARE_FILES
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -13,35 +13,35 @@ from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo,
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.why import VolumeCopy
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.control.volumes.paths import adopt_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.resources.volumes.claims import volumes_named
-from pyswarm.manager.resources.volumes.copies import (
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.copies import (
     moved_since_restore,
     newest_copy,
     node_failover_command,
     recovery_command,
 )
-from pyswarm.manager.resources.volumes.groups import group_of
-from pyswarm.manager.resources.volumes.mounts import follows
-from pyswarm.manager.resources.volumes.outdated import forget_copy, outdated_on
-from pyswarm.manager.resources.volumes.presence import inspect_paths
-from pyswarm.manager.resources.volumes.relocation import with_other_data
-from pyswarm.manager.resources.volumes.stranded import (
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.mounts import follows
+from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
+from pyswarm.manager.resources.volume_records.presence import inspect_paths
+from pyswarm.manager.resources.volume_records.relocation import with_other_data
+from pyswarm.manager.resources.volume_records.stranded import (
     hostname_of,
     is_gone,
     last_seen_at,
     rejoined_as,
 )
-from pyswarm.manager.storage.operations.steps import require_idle
-from pyswarm.manager.storage.operations.targets import require_open
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE
+from pyswarm.manager.volume_data.operations.steps import require_idle
+from pyswarm.manager.volume_data.operations.targets import require_open
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_VOLUMES
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -22,12 +22,12 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.claims import put_volume, volumes_named
-from pyswarm.manager.resources.volumes.mounts import follows, named_volumes, volume_id
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records.claims import put_volume, volumes_named
+from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes, volume_id
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 

@@ -14,13 +14,13 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import ImageMount
-from pyswarm.manager.resources.volumes.claims import volumes_named
-from pyswarm.manager.resources.volumes.copies import removal_command
-from pyswarm.manager.resources.volumes.mounts import volume_id
-from pyswarm.manager.resources.volumes.relocation import move_claims, with_other_data
-from pyswarm.manager.resources.volumes.stopped import tasks_using
-from pyswarm.manager.storage.operations.steps import require_idle
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.copies import removal_command
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.relocation import move_claims, with_other_data
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.volume_data.operations.steps import require_idle
 
 
 def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, str]) -> None:

@@ -2,7 +2,7 @@
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types.operation import StreamEnd
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 def gateway_end(view: View, node_id: str) -> StreamEnd:

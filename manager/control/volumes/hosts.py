@@ -12,20 +12,20 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
 from pyswarm.common.types.hosts import Host, HostsQuery, PathState
 from pyswarm.manager.access.users import require_bind, require_caller
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.paths import details_of, without_outdated
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
-from pyswarm.manager.resources.volumes.groups import Group, Slot, slot_count
-from pyswarm.manager.resources.volumes.index import why_closed
-from pyswarm.manager.storage.operations.targets import Capacity
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.resources.volume_records.groups import Group, Slot, slot_count
+from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import is_platform
+from pyswarm.manager.volume_data.operations.targets import Capacity
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS
 from pyswarm.proto.v1 import control_pb2 as pb

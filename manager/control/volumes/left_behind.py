@@ -4,12 +4,12 @@ projects can that happen: there, a new service merely prefers the nodes with tha
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service, Task, Volume, VolumeQuery
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.claims import may_be_made
-from pyswarm.manager.resources.volumes.mounts import follows, named_volumes
-from pyswarm.manager.resources.volumes.stranded import hostname_of
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.resources.volume_records.claims import may_be_made
+from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.proto.queries import LIST_VOLUMES

@@ -28,6 +28,8 @@ from pyswarm.common.types.volume import RestoreState, VolumeUsage
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context, handles
@@ -36,23 +38,21 @@ from pyswarm.manager.control.volumes.filters import check_filters, passes, prune
 from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.resources.volumes import give_up_volume, release_volume, volume_id
-from pyswarm.manager.resources.volumes.copies import copies_of, remedies
-from pyswarm.manager.resources.volumes.index import restore_problem
-from pyswarm.manager.resources.volumes.losses import removal_notes
-from pyswarm.manager.resources.volumes.mounts import innermost
-from pyswarm.manager.resources.volumes.paths import paths_on
-from pyswarm.manager.resources.volumes.presence import is_substitute
-from pyswarm.manager.resources.volumes.stranded import hostname_of, stranded_volumes
-from pyswarm.manager.resources.volumes.successors import successor_uid
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.backups.protection import with_protection
-from pyswarm.manager.storage.backups.sets import SetIndex
-from pyswarm.manager.storage.operations.preemption import preempt
-from pyswarm.manager.storage.operations.steps import require_idle, unfinished
-from pyswarm.manager.storage.standby.status import with_standbys
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records import give_up_volume, release_volume, volume_id
+from pyswarm.manager.resources.volume_records.copies import copies_of, remedies
+from pyswarm.manager.resources.volume_records.index import restore_problem
+from pyswarm.manager.resources.volume_records.losses import removal_notes
+from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.paths import paths_on
+from pyswarm.manager.resources.volume_records.presence import is_substitute
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, stranded_volumes
+from pyswarm.manager.resources.volume_records.successors import successor_uid
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.protection import with_protection
+from pyswarm.manager.volume_data.backups.sets import SetIndex
+from pyswarm.manager.volume_data.operations.preemption import preempt
+from pyswarm.manager.volume_data.operations.steps import require_idle, unfinished
+from pyswarm.manager.volume_data.standby.status import with_standbys
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import LIST_VOLUMES, PRUNE_VOLUMES, REMOVE_VOLUME
 from pyswarm.proto.v1 import control_pb2 as pb

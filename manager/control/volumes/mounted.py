@@ -26,10 +26,10 @@ from pyswarm.manager.access.users.volumes import (
     require_no_adoption,
     require_own_volumes,
 )
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.validate.new_values import check_new_values
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.state import Store
 from pyswarm.manager.tasks.scheduler.constraints import fits, readable
 from pyswarm.proto.queries import LIST_VOLUMES
 

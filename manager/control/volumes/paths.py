@@ -14,28 +14,34 @@ from pyswarm.common.types.hosts import PathDetails, PathInfo, PathsRecord, PathS
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.rights import require_bind, require_owner
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.copies import is_lost, remedies, volume_ref
-from pyswarm.manager.resources.volumes.groups import Slot, group_of
-from pyswarm.manager.resources.volumes.mounts import innermost
-from pyswarm.manager.resources.volumes.outdated import (
+from pyswarm.manager.resources.volume_records.copies import is_lost, remedies, volume_ref
+from pyswarm.manager.resources.volume_records.groups import Slot, group_of
+from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.outdated import (
     forget_copy,
     outdated_copies,
     outdated_on,
     outdated_paths,
     with_own_copy,
 )
-from pyswarm.manager.resources.volumes.paths import Uses, paths_on, record_paths, recordable, with_path_options
-from pyswarm.manager.resources.volumes.presence import as_inspected, inspect_paths, is_in_place
-from pyswarm.manager.resources.volumes.relocation import move_claims
-from pyswarm.manager.resources.volumes.stopped import tasks_using
-from pyswarm.manager.storage.operations.steps import require_idle, require_upgraded, running_on
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records.paths import (
+    Uses,
+    paths_on,
+    record_paths,
+    recordable,
+    with_path_options,
+)
+from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths, is_in_place
+from pyswarm.manager.resources.volume_records.relocation import move_claims
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 

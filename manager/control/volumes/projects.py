@@ -17,12 +17,12 @@ from pyswarm.common.volumes.settings import MAX_PAUSE_S
 from pyswarm.manager.access.users import require_bind, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.storage.projects import backup, choice, data, restore
-from pyswarm.manager.storage.stores import ensure_recovery_key, require_store
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import decode_body
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -17,20 +17,20 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.resources.volumes.copies import is_lost, remedies
-from pyswarm.manager.resources.volumes.settings import check_settings
-from pyswarm.manager.resources.volumes.stranded import hostname_of
-from pyswarm.manager.storage.operations import conversion, growth, standby_change
-from pyswarm.manager.storage.operations.steps import require_idle, require_upgraded, running_on
-from pyswarm.manager.storage.roles.nodes import standby_id
-from pyswarm.manager.storage.synchronous.refusals import check_volume
-from pyswarm.manager.storage.synchronous.warnings import warnings_for
-from pyswarm.manager.store.state import Store, Transaction, View
+from pyswarm.manager.resources.volume_records.copies import is_lost, remedies
+from pyswarm.manager.resources.volume_records.settings import check_settings
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.operations import conversion, growth, standby_change
+from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
+from pyswarm.manager.volume_data.roles.nodes import standby_id
+from pyswarm.manager.volume_data.synchronous.refusals import check_volume
+from pyswarm.manager.volume_data.synchronous.warnings import warnings_for
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import GROW_VOLUME
 from pyswarm.proto.v1 import control_pb2 as pb

@@ -12,12 +12,12 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageQuery, Service
 from pyswarm.common.types.container import Mount
 from pyswarm.manager.access.users import callers_view
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.volumes.left_behind import left_behind_warnings
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.mounts import outlives_task
-from pyswarm.manager.storage.synchronous.warnings import service_warnings
-from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.resources.volume_records.mounts import outlives_task
+from pyswarm.manager.volume_data.synchronous.warnings import service_warnings
 from pyswarm.proto.queries import IMAGE_VOLUMES
 
 #: How many nodes are asked for the volumes of an image, and how long a user waits for them.

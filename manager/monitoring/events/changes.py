@@ -15,7 +15,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.volumes.names import on_host
-from pyswarm.manager.store.state.entry import Stored, kind_of
+from pyswarm.manager.consensus.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
 Told = Service | Node | Network | Secret | Config | Operation | Backup

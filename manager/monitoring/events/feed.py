@@ -22,10 +22,10 @@ from pyswarm.common.runtime.quotas import EVENT_WATCHERS
 from pyswarm.common.security.origin import Origin, origin_in
 from pyswarm.common.types import ClusterEvent, Task
 from pyswarm.manager.access.users import require_caller, sees_event
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View, Watch
+from pyswarm.manager.consensus.state.entry import Stored
 from pyswarm.manager.monitoring.events.changes import Told, described, leader_changed, task_changed
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View, Watch
-from pyswarm.manager.store.state.entry import Stored
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import events_pb2 as pb
 from pyswarm.proto.v1 import events_pb2_grpc

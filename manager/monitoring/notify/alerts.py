@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from pyswarm.common.types import NodeState
 from pyswarm.common.types.notify import Alert, Notification, Notifications
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.status.wording import node_name
-from pyswarm.manager.storage.roles.nodes import standby_id
-from pyswarm.manager.store.state.view import View
+from pyswarm.manager.volume_data.roles.nodes import standby_id
 
 #: For how long a problem must last to be announced, and be gone to be resolved.
 ANNOUNCE_AFTER_S = RESOLVE_AFTER_S = 60.0

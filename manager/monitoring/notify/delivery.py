@@ -7,10 +7,10 @@ import msgspec
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.python_child import call_child
 from pyswarm.common.types.notify import HEARTBEAT, Notification, NotifyTarget
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
 from pyswarm.manager.monitoring.status.wording import node_name
-from pyswarm.manager.store.state import View
 
 TIMEOUT_S = 25.0
 

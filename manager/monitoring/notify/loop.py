@@ -19,12 +19,12 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.notify import HEARTBEAT, Notifications, NotifyTarget
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, Transaction, View
 
 log = get_logger("notify")
 

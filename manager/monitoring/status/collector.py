@@ -15,6 +15,9 @@ from pyswarm.common.types import TaskDiagnosis, User, timestamp
 from pyswarm.common.types.status import Severity, SwarmStatus
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.manager.access.users import view_for
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder, Resolve
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
@@ -24,14 +27,11 @@ from pyswarm.manager.monitoring.status.promotions import pending_promotions
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, Facts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.storage.recovery.loss_wording import visible_part
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.store.state.loop import Slices
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.rebalance.moves import would_help
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
+from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
 
 #: Between two looks without a caller, which note when problems began.
 ROUND_S = 10.0

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
-from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 
 

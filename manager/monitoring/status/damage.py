@@ -7,11 +7,11 @@ from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
-from pyswarm.manager.storage.backups import damage, records, redundancy
-from pyswarm.manager.storage.backups.schedule import latest_operations
-from pyswarm.manager.storage.operations.steps import EVICTION, title
-from pyswarm.manager.store.state import View
+from pyswarm.manager.volume_data.backups import damage, records, redundancy
+from pyswarm.manager.volume_data.backups.schedule import latest_operations
+from pyswarm.manager.volume_data.operations.steps import EVICTION, title
 
 _WORDS = {
     BackupState.DAMAGED: "damaged",

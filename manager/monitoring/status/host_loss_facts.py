@@ -12,13 +12,13 @@ from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import RestoreState, VolumeQuery
 from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.mounts import volume_id
-from pyswarm.manager.resources.volumes.outdated import outdated_copies
-from pyswarm.manager.resources.volumes.presence import by_volume_id
-from pyswarm.manager.storage.operations.steps import unfinished
-from pyswarm.manager.storage.recovery.host_loss import Facts, bind_sources, devices
-from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import outdated_copies
+from pyswarm.manager.resources.volume_records.presence import by_volume_id
+from pyswarm.manager.volume_data.operations.steps import unfinished
+from pyswarm.manager.volume_data.recovery.host_loss import Facts, bind_sources, devices
 from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS, LIST_VOLUMES
 
 #: Returns the addresses of a name; none if it has no record.

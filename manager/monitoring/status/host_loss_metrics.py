@@ -8,7 +8,7 @@ from prometheus_client.registry import Collector
 
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
-from pyswarm.manager.storage.recovery.loss_wording import oldest_copy
+from pyswarm.manager.volume_data.recovery.loss_wording import oldest_copy
 
 
 class HostLossMetrics(Collector):

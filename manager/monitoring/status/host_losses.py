@@ -9,13 +9,13 @@ from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, TaskState, timestamp
 from pyswarm.common.types.host_loss import HostLossPlan
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.consensus.state.tables import Table
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder
-from pyswarm.manager.storage.recovery.host_loss import Facts, LossPlanner
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.store.state.loop import Slices
-from pyswarm.manager.store.state.tables import Table
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.volume_data.recovery.host_loss import Facts, LossPlanner
 
 _TICK_S = 10.0
 #: Between two rounds, unless a node goes down or comes back.

@@ -7,9 +7,9 @@ from pyswarm.common.types import Node, NodeState
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name
 from pyswarm.manager.nodes.nat import public_addr
-from pyswarm.manager.store.state import View
 
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:

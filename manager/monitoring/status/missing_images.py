@@ -4,8 +4,8 @@ from collections.abc import Collection
 
 from pyswarm.common.types import Service, TaskState
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command
-from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.images.holders import holders
 
 

@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import sentence
-from pyswarm.manager.resources.volumes.claims import binds
-from pyswarm.manager.resources.volumes.copies import recoveries, removal_command
-from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records.claims import binds
+from pyswarm.manager.resources.volume_records.copies import recoveries, removal_command
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 
 
 def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:

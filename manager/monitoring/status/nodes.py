@@ -13,15 +13,15 @@ from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
-from pyswarm.manager.resources.volumes.copies import newest_copy, removal_command
-from pyswarm.manager.resources.volumes.index import why_closed
-from pyswarm.manager.resources.volumes.stranded import down_since, is_needed, rejoined_as
-from pyswarm.manager.storage.backups import records, redundancy
-from pyswarm.manager.storage.recovery.loss_wording import Advice, advice_for
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.clock_skew import MAX_SKEW_S, usual_offset_s
+from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
+from pyswarm.manager.resources.volume_records.index import why_closed
+from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
 from pyswarm.manager.tasks.dispatcher.liveness import LEFT_MESSAGE, SILENT_MESSAGE, is_down_on_purpose
+from pyswarm.manager.volume_data.backups import records, redundancy
+from pyswarm.manager.volume_data.recovery.loss_wording import Advice, advice_for
 
 LEADER_PROBLEM_ID = "swarm/leader"
 INACTIVE_PROBLEM_ID = "swarm/inactive"

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from pyswarm.common.types.notify import HEARTBEAT, failure_id
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, sentence
-from pyswarm.manager.store.state import View
 
 
 def delivery_problems(view: View) -> Iterator[Problem]:

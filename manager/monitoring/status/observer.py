@@ -11,14 +11,14 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, Node, NodeState, VolumeQuery, paths, timestamp
 from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
 from pyswarm.manager.monitoring.status.unsent import original_name
 from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.proto.queries import LIST_VOLUMES, NETWORK_PATHS
 
 #: How many nodes are asked in turn in one round. Each has probed all others, so few are enough to find a host that

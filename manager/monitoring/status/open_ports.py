@@ -5,9 +5,9 @@ from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.published_ports import OPEN_PORT_REMEDY, open_databases
 from pyswarm.common.types import Service
 from pyswarm.common.types.status import OpenPort
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.failures import Explanation
 from pyswarm.manager.monitoring.status.wording import command
-from pyswarm.manager.store.state import View
 
 MAX_OPEN_PORTS = 50
 

@@ -5,8 +5,8 @@ from datetime import datetime, timedelta
 
 from pyswarm.common.types import NodeRole, NodeState
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import node_name
-from pyswarm.manager.store.state import View
 
 #: A promotion takes seconds.
 _USUAL_TIME = timedelta(seconds=40)

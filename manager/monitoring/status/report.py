@@ -24,6 +24,7 @@ from pyswarm.common.types.status import (
 from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.types.volume import VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems, history_problems
@@ -43,12 +44,11 @@ from pyswarm.manager.monitoring.status.wording import command, node_name, senten
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.why import why_certificate
-from pyswarm.manager.resources.volumes.stranded import stranded_volumes
-from pyswarm.manager.storage.recovery.loss_wording import swarm_summary
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
 
 MAX_PROBLEMS = 50
 #: The nearer to the root, the earlier.

@@ -8,6 +8,8 @@ from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.types import EPOCH, Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.monitoring.status.failures import Explanation, explain_failure
 from pyswarm.manager.monitoring.status.open_ports import ignored_label
 from pyswarm.manager.monitoring.status.slots import (
@@ -20,8 +22,6 @@ from pyswarm.manager.monitoring.status.slots import (
     slot_troubles,
 )
 from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.statuses import status_of
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness

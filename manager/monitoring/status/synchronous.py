@@ -7,14 +7,14 @@ from pyswarm.common.types import NodeRole, NodeState, Volume
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
-from pyswarm.manager.resources.volumes.copies import volume_ref
-from pyswarm.manager.resources.volumes.groups import Group, Groups
-from pyswarm.manager.resources.volumes.stranded import hostname_of, is_gone
-from pyswarm.manager.storage.operations.targets import name_of_node
-from pyswarm.manager.storage.roles.nodes import standby_id
-from pyswarm.manager.storage.synchronous.hosts import failover_obstacle, takes_quorum
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.groups import Group, Groups
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.manager.volume_data.roles.nodes import standby_id
+from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle, takes_quorum
 
 _ALONE = "Its writes go on, but are on one host only, and it cannot fail over."
 #: Why a volume whose host is lost does not fail over.

@@ -8,8 +8,8 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import NodeState
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_name
-from pyswarm.manager.store.state import View
 
 #: Beyond so many hosts, the fault is in the network as a whole, and naming more of them does not help.
 MAX_BLAMED = 5

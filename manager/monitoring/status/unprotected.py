@@ -8,12 +8,12 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
-from pyswarm.manager.resources.volumes.copies import is_lost
-from pyswarm.manager.resources.volumes.mounts import unrecorded_binds
-from pyswarm.manager.resources.volumes.paths import inclusion
-from pyswarm.manager.storage.backups import defaults, protection, records
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records.copies import is_lost
+from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
+from pyswarm.manager.resources.volume_records.paths import inclusion
+from pyswarm.manager.volume_data.backups import defaults, protection, records
 
 _MAX_HOSTNAMES = 3
 _REMEDIES = {

@@ -4,10 +4,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
-from pyswarm.manager.resources.volumes.claims import volumes_named
-from pyswarm.manager.resources.volumes.mounts import volume_id
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.mounts import volume_id
 
 _UNSENT = re.compile(r"(.+)-unsent(-\d+)?")
 

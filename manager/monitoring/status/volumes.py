@@ -12,13 +12,13 @@ from pyswarm.common.types.volume import Obstacle, Protection, VolumeUsage
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
-from pyswarm.manager.resources.volumes import volume_id
-from pyswarm.manager.resources.volumes.stranded import is_gone
-from pyswarm.manager.storage.backups import defaults, protection, records
-from pyswarm.manager.storage.backups.due import FIRST_BACKUP_AFTER, own_attempt
-from pyswarm.manager.storage.standby.decisions import is_late
-from pyswarm.manager.store.state import View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import defaults, protection, records
+from pyswarm.manager.volume_data.backups.due import FIRST_BACKUP_AFTER, own_attempt
+from pyswarm.manager.volume_data.standby.decisions import is_late
 
 #: File systems refuse writes before the last byte is used.
 FULL_RATIO = 0.95

@@ -3,7 +3,7 @@
 import shlex
 
 from pyswarm.common.types import Node
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 #: How many nodes or services a sentence names.
 MAX_NAMED = 5

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import command, sentence
 from pyswarm.manager.resources.zones.status import secret_name, zone_warnings
-from pyswarm.manager.store.state import View
 
 
 def zone_problems(view: View) -> Iterator[Problem]:

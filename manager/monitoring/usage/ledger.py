@@ -14,7 +14,7 @@ from pyswarm.common.types.usage import (
     UsageHistory,
     Used,
 )
-from pyswarm.manager.store.state.view import View
+from pyswarm.manager.consensus.state.view import View
 
 #: A node's latest sample counts as current for this many steps, so that one late response leaves no gap.
 _CURRENT_STEPS = 2

@@ -10,10 +10,10 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Service, Task
 from pyswarm.common.types.usage import STEP_S, SampleQuery
+from pyswarm.manager.consensus.state import Store, Watch
 from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import FOLLOW_S
-from pyswarm.manager.store.state import Store, Watch
 from pyswarm.manager.tasks.orchestrator.actions import RESTART
 from pyswarm.proto.queries import READ_USAGE
 

@@ -11,11 +11,11 @@ from prometheus_client.registry import Collector
 
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.consensus.state.statuses import is_on_live_node, status_of
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
-from pyswarm.manager.resources.volumes.stranded import is_needed, stranded_volumes
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
-from pyswarm.manager.store.state.statuses import is_on_live_node, status_of
+from pyswarm.manager.resources.volume_records.stranded import is_needed, stranded_volumes
 from pyswarm.manager.tasks.dispatcher.liveness import is_down_on_purpose
 
 _SERVICE_HELP = {

@@ -19,7 +19,7 @@ from pyswarm.common.runtime.quotas import users_share
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.system.hangup import Hangup
 from pyswarm.common.text import one_line
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 from pyswarm.proto.enginedata import next_of, receive_into, send_from, write_to
 from pyswarm.proto.errors import SessionInvalid, errors_to_caller
 from pyswarm.proto.v1 import enginelink_pb2 as pb

@@ -15,11 +15,11 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.quotas import LOG_READERS, Quota
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import NodeState
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
+from pyswarm.manager.consensus.state import Event, Store, Watch
 from pyswarm.manager.nodes.logs.nodefeed import NodeFeed
 from pyswarm.manager.nodes.logs.subscription import LogSubscription
 from pyswarm.manager.nodes.queries.nodestreams import NodeStreams
-from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.store.state import Event, Store, Watch
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import logs_pb2 as pb
 

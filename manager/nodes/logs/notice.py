@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 MAX_REASONS = 20
 

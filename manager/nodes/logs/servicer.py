@@ -14,9 +14,14 @@ import grpc.aio
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
 from pyswarm.common.security.tls import TLSIdentity, peer_identity
+from pyswarm.manager.consensus.leading.forward import (
+    FORWARDED_KEY,
+    WATCH_LEADER_S,
+    leader_elsewhere,
+    was_forwarded,
+)
+from pyswarm.manager.consensus.leading.leadership import LeaderRef, RaftLeadership
 from pyswarm.manager.nodes.logs.broker import LogBroker
-from pyswarm.manager.store.leading.forward import FORWARDED_KEY, WATCH_LEADER_S, leader_elsewhere, was_forwarded
-from pyswarm.manager.store.leading.leadership import LeaderRef, RaftLeadership
 from pyswarm.proto.errors import error_from_rpc, errors_to_caller
 from pyswarm.proto.v1 import logs_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2_grpc

@@ -13,9 +13,9 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.nodes.logs.nodefeed import BacklogEnd, NodeFeed, State
 from pyswarm.manager.nodes.logs.target import LogTarget
-from pyswarm.manager.store.state import View
 from pyswarm.proto.v1 import logs_pb2 as pb
 
 log = get_logger("logs")

@@ -6,9 +6,9 @@ from datetime import timedelta
 from pyswarm.common.docker.log_frames import Cursor
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import EPOCH, Node, NodeState, Task, TaskState
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.nodes.logs.nodefeed import NodeFeed, OrderedTask, State
 from pyswarm.manager.nodes.logs.notice import incomplete
-from pyswarm.manager.store.state import View
 from pyswarm.proto.logs import cursor_of
 from pyswarm.proto.v1 import logs_pb2 as pb
 

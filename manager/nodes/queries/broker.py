@@ -22,9 +22,9 @@ from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.text import one_line
 from pyswarm.common.types import NodeState
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.nodes.queries.nodestreams import NodeStreams
-from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.store.state import Store
 from pyswarm.proto.errors import SessionInvalid, errors_to_caller
 from pyswarm.proto.queries import Query, Reply, Request, decode_body, encode_body
 from pyswarm.proto.v1 import nodequery_pb2 as pb

@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from pyswarm.common.errors import PermissionDenied, PyswarmError
-from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
+from pyswarm.manager.consensus.state import Store
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_end
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import excerpt
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 from pyswarm.proto.streams import LINGER_S, ByteStream, Frame, failure_frame, frame_of
 from pyswarm.proto.v1 import images_pb2 as pb
 

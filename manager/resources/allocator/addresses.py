@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import msgspec
 
 from pyswarm.common.types import Network, Service, Task, TaskNetwork, TaskState
+from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, virtual_addresses
 from pyswarm.manager.resources.allocator.pool import AddressPool, mac_of
-from pyswarm.manager.store.state.tables import AddressKey, held_addresses, virtual_addresses
 
 
 class Allocation(msgspec.Struct, frozen=True):

@@ -8,9 +8,9 @@ from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unava
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Network, Service, Task, TaskState, TaskStatus
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner, Allocation, needs_allocation
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 
 log = get_logger("allocator")
 

@@ -22,10 +22,10 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.names import require_no_service
 from pyswarm.manager.resources.allocator.pool import mac_of, reserved_numbers
 from pyswarm.manager.resources.allocator.transports import require_capable
-from pyswarm.manager.store.state.view import View
 
 #: The last addresses of a subnet, which the engines keep for what they would allocate themselves, come last.
 _ENGINE_SLICE = 4

@@ -11,8 +11,8 @@ from pyswarm.common.domains.labels import is_wildcard, names_of, read_spec
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Endpoint, PortConfig, Service
-from pyswarm.manager.store.state.domains import port_conflicts, sharing_names, taken_domains
-from pyswarm.manager.store.state.view import View
+from pyswarm.manager.consensus.state.domains import port_conflicts, sharing_names, taken_domains
+from pyswarm.manager.consensus.state.view import View
 
 
 def allocate_domains(view: View, service: Service, visible: View) -> Service:

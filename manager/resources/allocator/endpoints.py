@@ -8,11 +8,11 @@ from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.services.published_ports import allowed_by
 from pyswarm.common.types import Endpoint, Service
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.domains import allocate_domains
 from pyswarm.manager.resources.allocator.ingress import mesh_network
 from pyswarm.manager.resources.allocator.ports import allocate_ports
 from pyswarm.manager.resources.allocator.vips import virtual_ips
-from pyswarm.manager.store.state.view import View
 
 
 def allocate_endpoint(view: View, service: Service, visible: View | None = None) -> Service:

@@ -5,9 +5,9 @@ from typing import Final
 from pyswarm.common.domains.labels import read_spec
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import ENGINE_NETWORKS, Network, NetworkSpec, PortConfig, ServiceSpec
+from pyswarm.manager.consensus.state.transaction import Transaction
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.store.state.transaction import Transaction
-from pyswarm.manager.store.state.view import View
 
 INGRESS: Final = NetworkSpec(name="ingress", ingress=True)
 

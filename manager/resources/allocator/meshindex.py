@@ -1,6 +1,6 @@
 """Numbers the hosts in the routing mesh. A host's address and MAC there follow from its number. Pure."""
 
-from pyswarm.manager.store.state.view import View
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 
 

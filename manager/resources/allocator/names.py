@@ -7,7 +7,7 @@ found by it.
 
 from pyswarm.common.errors import AlreadyExists
 from pyswarm.common.types import Network, ServiceSpec
-from pyswarm.manager.store.state.view import View
+from pyswarm.manager.consensus.state.view import View
 
 
 class ContainerNameConflict(AlreadyExists):

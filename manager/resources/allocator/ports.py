@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.types import Node, PortConfig, Service, Task
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import uses_wireguard, wireguard_port
-from pyswarm.manager.store.state.view import View
 
 #: The range from which ports are chosen, as in Docker.
 FIRST_DYNAMIC: Final = 30_000

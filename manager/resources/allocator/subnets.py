@@ -11,9 +11,9 @@ from pyswarm.common.network.host_addresses import is_local_interface, is_public
 from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, NetworkTransport, Node
+from pyswarm.manager.consensus.state.invariants import network_of
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import choose_transport, is_encrypted
-from pyswarm.manager.store.state.invariants import network_of
-from pyswarm.manager.store.state.view import View
 
 #: Reserved for the ingress network, as in Docker.
 INGRESS_VNI: Final = 4096

@@ -9,8 +9,8 @@ from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Network, NetworkSpec, NetworkTransport, Node
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.replicated_ports import replicated
-from pyswarm.manager.store.state.view import View
 
 TRANSPORT_OPTION: Final = "transport"
 

@@ -12,8 +12,8 @@ from ipaddress import IPv4Address, IPv4Network
 
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Network, Service, VirtualIP
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.pool import reserved_numbers
-from pyswarm.manager.store.state.view import View
 
 #: The last addresses of a subnet, which the engines keep for what they would allocate themselves, come last.
 _ENGINE_SLICE = 4

@@ -8,7 +8,7 @@ from pyswarm.common.domains.labels import names_of, wildcard_of
 from pyswarm.common.domains.protection import Site, paths_to_close
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import ClosedPath, Domain, Service, User
-from pyswarm.manager.store.state import Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 
 #: All are in the cluster's object, which a limited operator must not fill.
 MAX_PER_STACK = 200

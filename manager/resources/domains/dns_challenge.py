@@ -13,9 +13,9 @@ from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.text import abridged
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_certificate import AcmeStep, DomainCertificate
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.backoff import NO_ZONE, TXT_REFUSED, TXT_UNPUBLISHED, AcmeError
 from pyswarm.manager.resources.zones.plan import challenge_name, zone_of
-from pyswarm.manager.store.state import View
 
 WAIT_S = 180.0
 #: Servers that the leader cannot reach, as through a firewall, are left to the CA after this time.

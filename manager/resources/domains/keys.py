@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types.domain_certificate import HttpsKeys
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.domains.local_ca import create_root
 from pyswarm.manager.resources.domains.pem import key_pem, new_key
-from pyswarm.manager.store.state import Transaction
 
 
 def ensure_keys(tx: Transaction) -> HttpsKeys:

@@ -15,13 +15,13 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.own_certificate import read_own_certificate
 from pyswarm.common.types import Cluster, Secret, Service, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate, SecretError
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.domains import local_ca, plan
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.orders import Orders
 from pyswarm.manager.resources.domains.pem import certified_key
 from pyswarm.manager.resources.domains.plan import Action, Wanted
-from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
 
 log = get_logger("domains")
 

@@ -10,8 +10,8 @@ from prometheus_client.registry import Collector
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.resources.domains.status import DomainStatuses
-from pyswarm.manager.store.state import Store, View
 
 
 class DomainMetrics(Collector):

@@ -15,6 +15,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, AcmeStep, CertifiedKey, DomainCertificate
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.domains import plan
 from pyswarm.manager.resources.domains.backoff import UNFINISHED_ORDER, AcmeError, with_failure
 from pyswarm.manager.resources.domains.dns_challenge import uses_dns, wait_for_txt
@@ -22,7 +23,6 @@ from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.pem import key_pem, new_key
 from pyswarm.manager.resources.domains.self_check import wait_for_proxies
-from pyswarm.manager.store.state import Store, Transaction
 
 if TYPE_CHECKING:
     from pyswarm.manager.resources.domains.acme_client import AcmeClient

@@ -5,7 +5,7 @@ from contextlib import suppress
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.types.domain_status import DomainProblem, DomainState
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 def served_passwords(view: View) -> dict[str, dict[str, str]]:

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from pyswarm.common.domains.labels import names_of
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.domains.issuers import AcmeServer, acme_server
-from pyswarm.manager.store.state.view import View
 
 #: A certificate is renewed when this share of its time has passed.
 _RENEWAL_SHARE = 2 / 3

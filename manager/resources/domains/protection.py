@@ -6,9 +6,9 @@ from pyswarm.common.domains.labels import is_wildcard, may_run_proxy, names_of, 
 from pyswarm.common.domains.protection import closed_warnings, dropped_labels, exposed_paths, shadowed_paths
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Config, Secret, Service
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, site_of
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import protected_by
 
 
 def names_with_protected_path(view: View) -> frozenset[str]:

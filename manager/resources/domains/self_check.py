@@ -10,9 +10,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import AcmeStep
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.backoff import AcmeError
 from pyswarm.manager.resources.domains.served import acme_thumbprint
-from pyswarm.manager.store.state import View
 
 WAIT_S = 15.0
 _INTERVAL_S = 0.25

@@ -1,7 +1,7 @@
 """What the hosts that run the proxy get of the certificates. Pure."""
 
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 
 def served_pem(record: DomainCertificate) -> bytes:

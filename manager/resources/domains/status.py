@@ -14,11 +14,11 @@ from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
 from pyswarm.common.types.domain_certificate import CertifiedKey
 from pyswarm.common.types.domain_status import DomainProblem, DomainState, DomainStatus, IssuerKind, Listener
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
 from pyswarm.manager.resources.domains.why import why_certificate
-from pyswarm.manager.store.state import View
 
 _SEVERITY = {state: rank for rank, state in enumerate(DomainState)}
 #: How many different errors of proxies are repeated for each domain.

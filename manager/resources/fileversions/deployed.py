@@ -10,9 +10,9 @@ import hmac
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secrets_configs import FileKind
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_content, file_versions, users_of
 from pyswarm.manager.resources.fileversions.following import followed
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_content, file_versions, users_of
 
 
 def last_deployed(view: View, kind: FileKind, file_id: str) -> bytes:

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from pyswarm.common.docker.secret_versions import number_of, split_name, versioned
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Config, LeftBy, Secret, Service, TaskSpec
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.following import STAYS, followed
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.references import file_content
 
 #: For how many services a version says why they left it: no object may grow without end.
 MAX_REASONS = 100

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from pyswarm.common.docker.secret_versions import file_of, split_name, versioned
 from pyswarm.common.docker.secrets_configs import FileKind, key_of
 from pyswarm.common.types import Config, FileHistory, FileVersion, LeftBy, Secret, ServiceSpec
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_versions, users_of_version
 from pyswarm.manager.resources.fileversions.following import Versions, followed, with_versions
 from pyswarm.manager.resources.fileversions.leaving import has_left
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_versions, users_of_version
 
 
 def newest_of(view: View, kind: FileKind, file_id: str) -> Secret | Config | None:

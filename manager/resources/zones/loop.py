@@ -16,10 +16,10 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Node, Secret, Service
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.zone import Zone
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.zones import hosts, plan
 from pyswarm.manager.resources.zones.provider import Provider, ask_provider
 from pyswarm.manager.resources.zones.settings import request_for
-from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
 
 log = get_logger("zones")
 

@@ -13,6 +13,7 @@ from pyswarm.common.domains.labels import names_of, wildcard_of
 from pyswarm.common.nodes.public_addrs import known_addrs
 from pyswarm.common.text import MAX_HOSTNAME_CHARS, abridged
 from pyswarm.common.types.zone import Withdrawal, Zone
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.zones.hosts import address_of, published_addrs
 from pyswarm.manager.resources.zones.protocol import (
     CHALLENGE_LABEL,
@@ -23,7 +24,6 @@ from pyswarm.manager.resources.zones.protocol import (
     Reply,
     Request,
 )
-from pyswarm.manager.store.state.view import View
 
 Values = dict[str, tuple[str, ...]]
 

@@ -7,9 +7,9 @@ from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import InUse, InvalidArgument, PermissionDenied
 from pyswarm.common.types import Config, Secret, Service, User
 from pyswarm.common.types.zone import Zone
+from pyswarm.manager.consensus.state.references import keys_in, users_of
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.zones.settings import read_credentials
-from pyswarm.manager.store.state.references import keys_in, users_of
-from pyswarm.manager.store.state.view import View
 
 
 def require_no_service(view: View, secret: Secret) -> None:

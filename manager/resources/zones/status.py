@@ -10,8 +10,8 @@ from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.zone import Zone, ZoneHost, ZoneStatus
+from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.zones.hosts import address_of, is_last, is_wanted, published_addrs
-from pyswarm.manager.store.state.view import View
 
 
 class ZoneWarning(NamedTuple):

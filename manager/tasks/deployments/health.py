@@ -4,7 +4,7 @@ from datetime import datetime
 
 from pyswarm.common.types import Dependency, Service, ServiceSpec, Task, TaskState
 from pyswarm.common.types.deployment import Deployment, DeploymentState
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.deployments.snapshot import as_recorded
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_met

@@ -5,7 +5,7 @@ from itertools import takewhile
 
 from pyswarm.common.types import ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentState
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 
 KEPT_DEPLOYMENTS = 5
 

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.deployment import Deployment, DeploymentState
-from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.tasks.deployments.health import is_open, state_of
 from pyswarm.manager.tasks.deployments.history import awaits_client, histories
 

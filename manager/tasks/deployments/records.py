@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec, DeploymentState
-from pyswarm.manager.store.state import Transaction, View
+from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments.health import state_of
 from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
 from pyswarm.manager.tasks.deployments.snapshot import Snapshot, credentials_of, name_of

@@ -14,9 +14,9 @@ from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.types import Service, ServiceSpec
 from pyswarm.common.types.deployment import Deployment, DeploymentFile, FileStep, RollbackPlan, ServiceStep
 from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.deployed import has_same_content
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_content
 from pyswarm.manager.tasks.deployments import kept
 from pyswarm.manager.tasks.deployments.health import has_completed
 from pyswarm.manager.tasks.deployments.history import history_of, rollback_target

@@ -14,9 +14,9 @@ from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
 from pyswarm.common.types.deployment import DeploymentFile, DeploymentSpec
 from pyswarm.manager.access.users.visibility import stack_of
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.present import newest_of
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_content
 
 #: The kind and name of a secret or config.
 FileName = tuple[FileKind, str]

@@ -15,8 +15,8 @@ from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
 from pyswarm.common.types import Network, NetworkTransport, Task, TaskState
 from pyswarm.manager.access.registries import awaits_image, with_login
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_content
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 from pyswarm.manager.tasks.dispatcher.proxy_assignments import ProxyAssignments
 

@@ -31,12 +31,12 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.access.audit import AuditedRequest, hostname_of
 from pyswarm.manager.ca.rotation import roots_for
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state.requester import acting_for
 from pyswarm.manager.nodes.nat import translated_addr, unencrypted_warning, with_public_addr
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
-from pyswarm.manager.store.leading.leadership import RaftLeadership, not_leader
-from pyswarm.manager.store.state import Store, Transaction
-from pyswarm.manager.store.state.requester import acting_for
 from pyswarm.manager.tasks.dispatcher.conflicts import Conflicts
 from pyswarm.manager.tasks.dispatcher.liveness import (
     JITTER_S,

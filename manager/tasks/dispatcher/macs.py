@@ -10,8 +10,8 @@ from ipaddress import IPv4Network
 from msgspec.structs import replace
 
 from pyswarm.common.types import Task, TaskNetwork
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.allocator.pool import mac_of, planned_for
-from pyswarm.manager.store.state import View
 
 
 def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[TaskNetwork, ...]:

@@ -11,9 +11,9 @@ from pyswarm.common.domains.labels import may_run_proxy
 from pyswarm.common.types import Node
 from pyswarm.common.types.domain_certificate import CertifiedKey
 from pyswarm.common.types.proxy import CERTIFICATE_KIND, SETTINGS_KIND, ProxyCertificate, ProxySettings
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.passwords import served_passwords
 from pyswarm.manager.resources.domains.served import acme_thumbprint, served_pem
-from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 
 

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterator, Mapping
 
 from pyswarm.common.types import Cluster, Config, Endpoint, Network, Node, Secret, Service, Task, TaskState
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.manager.store.state import Event, Store, Watch
-from pyswarm.manager.store.state.references import protected_by
+from pyswarm.manager.consensus.state import Event, Store, Watch
+from pyswarm.manager.consensus.state.references import protected_by
 from pyswarm.manager.tasks.dispatcher.assignments import needed_files, relevant
 from pyswarm.manager.tasks.dispatcher.proxy_assignments import is_proxy_host
 from pyswarm.manager.tasks.dispatcher.session import AgentSession, Feed

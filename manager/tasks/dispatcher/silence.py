@@ -13,8 +13,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import Node, NodeState, NodeStatus, timestamp
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.nodes.nat import public_addr
-from pyswarm.manager.store.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, Verdict, status_due
 from pyswarm.manager.tasks.dispatcher.session import AgentSession
 

@@ -15,9 +15,9 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmEr
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
-from pyswarm.manager.resources.volumes import note_created, release_rejected
-from pyswarm.manager.resources.volumes.image_volumes import record_written
-from pyswarm.manager.store.state import MAX_CHANGES, Store, Transaction
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
+from pyswarm.manager.resources.volume_records import note_created, release_rejected
+from pyswarm.manager.resources.volume_records.image_volumes import record_written
 from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 from pyswarm.manager.tasks.dispatcher.macs import networks_with
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated

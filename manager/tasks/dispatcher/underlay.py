@@ -8,8 +8,8 @@ from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node, NodeState
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.nodes.nat import public_addr
-from pyswarm.manager.store.state import View
 
 
 def check_underlay_addr(addr: str, kind: str = "underlay") -> None:

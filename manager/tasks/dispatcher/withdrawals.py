@@ -32,7 +32,7 @@ from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task, TaskState
 from pyswarm.common.types.proxy import AWAITED_MARK, URGENT_MARK
-from pyswarm.manager.resources.volumes.mounts import holds_data
+from pyswarm.manager.resources.volume_records.mounts import holds_data
 
 #: A host whose etcd or data plane is not in order must not keep tasks from stopping for ever; one that is only
 #: busy answers within this time. Docker's swarm always waits 2 s, and asks no host.

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from pyswarm.common.docker.architecture import architecture
 from pyswarm.common.types import ImageCopy, Node, Service, ServiceSpec
-from pyswarm.manager.store.state import View
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.tasks.images.holders import holders, is_local, is_of_project, source_tags
 
 

@@ -13,10 +13,10 @@ from pyswarm.common.docker.image import is_image_reference
 from pyswarm.common.docker.image_content import is_key
 from pyswarm.common.errors import NotFound, PyswarmError, Unavailable
 from pyswarm.common.types import ImageCopy, ImageOrder, ImageQuery, Node, Service, ServiceSpec
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.tables import Table
 from pyswarm.manager.tasks.images.builds import architecture_of, build_architecture
 from pyswarm.manager.tasks.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE

@@ -9,7 +9,7 @@ from pyswarm.common.docker.image_needs import Need, spared
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
-from pyswarm.manager.store.state import Store, View
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.tasks.deployments.history import protected_specs
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve
 from pyswarm.manager.tasks.images.placement import needed_as

@@ -11,9 +11,9 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied, Unavailable
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import ImageInfo
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.streams.hub import StreamHub
-from pyswarm.manager.store.leading.leadership import RaftLeadership
-from pyswarm.manager.store.state import Store, View
 from pyswarm.manager.tasks.images.layer_cache import LayerCache
 from pyswarm.manager.tasks.images.needs import ImageNeeds
 from pyswarm.manager.tasks.images.supply import ImageSupply

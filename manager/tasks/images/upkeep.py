@@ -16,9 +16,9 @@ from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.image import COMING, ImageInventory, WantedImage
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.access.registries import login_for
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.resources.volumes.groups import Groups
-from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.tasks.deployments.history import protected_specs, recorded_specs
 from pyswarm.manager.tasks.images.builds import unmarked_builds
 from pyswarm.manager.tasks.images.holders import is_local, needs_reserve, source_tags

@@ -16,11 +16,11 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
+from pyswarm.manager.consensus.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, noted
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.resources.volumes.image_mounts import with_image_volumes
-from pyswarm.manager.store.state import MAX_CHANGES, Store, Transaction, View
-from pyswarm.manager.store.state.taskhistory import HELD, MADE, RELEASED, STOPPED, given_up, noted
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.tasks.orchestrator.actions import (
     CREATED,
     HELD_NO_MORE,

@@ -10,8 +10,8 @@ from typing import Final
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import SECOND_NS, Node, NodeAvailability, NodeState, Service, Task, TaskState
-from pyswarm.manager.resources.volumes.mounts import keeps_data
-from pyswarm.manager.store.state.taskhistory import told_to_end_at
+from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
+from pyswarm.manager.resources.volume_records.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator.move import PLACEMENT_TIMEOUT_S
 
 #: Why a task is stopped before its replacement runs.

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.update_order import START_FIRST
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Resources, Service, Task, TaskState
-from pyswarm.manager.resources.volumes.mounts import keeps_data
+from pyswarm.manager.resources.volume_records.mounts import keeps_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first
 from pyswarm.manager.tasks.scheduler import constraints

@@ -10,10 +10,10 @@ from typing import NamedTuple
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Config, Secret, Service, ServiceSpec
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.references import users_of
 from pyswarm.manager.resources.fileversions.following import followed
 from pyswarm.manager.resources.fileversions.present import newest_of, with_newest
-from pyswarm.manager.store.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.store.state.references import users_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import updated
 from pyswarm.manager.tasks.orchestrator.trial import is_on_trial
 

@@ -15,9 +15,9 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.services.stop_reasons import GROUP_ELSEWHERE, SIDECAR_UNFIT
 from pyswarm.common.types import Node, NodeState, Service, Task, TaskState, timestamp
 from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions
-from pyswarm.manager.resources.volumes.sidecars import owner_name, same_stack
-from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, View
+from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, Plan, RollBack, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
 from pyswarm.common.types import SECOND_NS, Node, NodeState, RestartPolicy, Service, Task, TaskState
-from pyswarm.manager.resources.volumes.mounts import finds_data
+from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from pyswarm.common.services.stop_reasons import NETWORK_ENDED
 from pyswarm.common.types import Service, Task, TaskState
-from pyswarm.manager.resources.volumes.sidecars import has_network
+from pyswarm.manager.resources.volume_records.sidecars import has_network
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.plan_slots import grouped

@@ -16,8 +16,8 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.values.durations import go_duration
-from pyswarm.manager.resources.volumes.mounts import finds_data
-from pyswarm.manager.store.state.taskhistory import told_to_end_at
+from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
+from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
 from pyswarm.manager.tasks.orchestrator.capacity import Capacity

@@ -12,7 +12,7 @@ from pyswarm.common.docker.update_order import is_server, rollback_order, update
 from pyswarm.common.types import SECOND_NS, Task, TaskState, UpdateConfig, timestamp
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 from pyswarm.common.values.durations import go_duration
-from pyswarm.manager.store.state.taskhistory import held_for, takes_room
+from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked

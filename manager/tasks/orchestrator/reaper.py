@@ -4,8 +4,8 @@ import heapq
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Cluster, ClusterSpec, Node, Service, Task
-from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, View
-from pyswarm.manager.store.state.tables import SlotKey
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, View
+from pyswarm.manager.consensus.state.tables import SlotKey
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.plan_reaper import lost_at_s, plan_reap

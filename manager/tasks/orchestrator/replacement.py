@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from pyswarm.common.types import Task, TaskState
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED, ChangeTask, CreateTask, Step
 from pyswarm.manager.tasks.orchestrator.commit import carry_out
 

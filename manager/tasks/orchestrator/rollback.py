@@ -6,12 +6,12 @@ from pyswarm.common.domains.labels import kept_by_rollback
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.references import missing_files
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
 from pyswarm.manager.resources.domains.closed_paths import update_closed_paths
 from pyswarm.manager.resources.fileversions.leaving import leave
-from pyswarm.manager.store.state import Transaction, View
-from pyswarm.manager.store.state.references import missing_files
 from pyswarm.manager.tasks.orchestrator.actions import NoteVersion, RollBack
 from pyswarm.manager.tasks.orchestrator.details import end_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, replaced_spec, rolling_back

@@ -12,11 +12,11 @@ from pyswarm.common.docker.secret_versions import number_of
 from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Service
 from pyswarm.manager.access.users.isolation import find_dependency
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.following import followed, newer_versions
 from pyswarm.manager.resources.fileversions.leaving import has_left
 from pyswarm.manager.resources.fileversions.present import with_newest
-from pyswarm.manager.store.state import View
-from pyswarm.manager.store.state.references import file_content
 from pyswarm.manager.tasks.orchestrator.plan_rollback import PAUSED, UPDATING
 from pyswarm.manager.tasks.orchestrator.version_watch import is_watched, tries_versions
 

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import FileKey, FileKind, file_keys, key_of
 from pyswarm.common.types import Config, ConfigSpec, Secret, SecretSpec, Service
-from pyswarm.manager.store.state import Transaction, View
-from pyswarm.manager.store.state.references import file_versions, keys_in, users_of
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.references import file_versions, keys_in, users_of
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halted
 
 #: How many of the newest versions are kept even if no service needs them.

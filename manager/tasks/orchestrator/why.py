@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
-from pyswarm.manager.store.state.taskhistory import held_for
+from pyswarm.manager.consensus.state.taskhistory import held_for
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness

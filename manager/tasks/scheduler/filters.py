@@ -10,7 +10,7 @@ from pyswarm.common.nodes.engine_support import EngineNeeds, refusal
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Platform
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
-from pyswarm.manager.resources.volumes.mounts import innermost
+from pyswarm.manager.resources.volume_records.mounts import innermost
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements

@@ -1,4 +1,4 @@
-"""Decides which nodes can run all the tasks of a group (``manager.resources.volumes.groups``). Pure."""
+"""Decides which nodes can run all the tasks of a group (``manager.resources.volume_records.groups``). Pure."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.types import Service, Task
 from pyswarm.common.types.cluster import Policy
-from pyswarm.manager.resources.volumes.groups import Group, next_task, slot_count
+from pyswarm.manager.resources.volume_records.groups import Group, next_task, slot_count
 from pyswarm.manager.tasks.scheduler.filters import EngineFilter, Filter, NodeFilters, ReadyFilter
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements

@@ -1,5 +1,5 @@
-"""Chooses the node of a group (``manager.resources.volumes.groups``) whose volumes do not exist yet, and keeps its
-other tasks there. Pure."""
+"""Chooses the node of a group (``manager.resources.volume_records.groups``) whose volumes do not exist yet, and
+keeps its other tasks there. Pure."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Iterator
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, Volume
-from pyswarm.manager.resources.volumes.groups import Group, Groups, Slot
-from pyswarm.manager.resources.volumes.index import why_closed
-from pyswarm.manager.resources.volumes.proxies import is_proxy
-from pyswarm.manager.resources.volumes.sidecars import owner_name
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
+from pyswarm.manager.resources.volume_records.index import why_closed
+from pyswarm.manager.resources.volume_records.proxies import is_proxy
+from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.tasks.scheduler.filters import Filter
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad

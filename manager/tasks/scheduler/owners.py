@@ -1,4 +1,4 @@
-"""Finds the task whose network a sidecar's task joins (``manager.resources.volumes.sidecars``). Pure."""
+"""Finds the task whose network a sidecar's task joins (``manager.resources.volume_records.sidecars``). Pure."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.services.stop_reasons import AWAITS_NETWORK
 from pyswarm.common.types import Service, Task, TaskState
-from pyswarm.manager.resources.volumes.sidecars import has_network, same_stack, why_no_owner
+from pyswarm.manager.resources.volume_records.sidecars import has_network, same_stack, why_no_owner
 
 
 class _Services(Protocol):

@@ -23,11 +23,11 @@ from pyswarm.common.docker.secrets_configs import FileKey
 from pyswarm.common.types import Network, Node, Task, TaskSpec, TaskState
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import GenericResource
+from pyswarm.manager.consensus.state.taskhistory import TAKES_ROOM
 from pyswarm.manager.resources.allocator.transports import transports_of
-from pyswarm.manager.resources.volumes.groups import Group, Slot
-from pyswarm.manager.resources.volumes.index import VolumeIndex
-from pyswarm.manager.resources.volumes.mounts import named_volumes
-from pyswarm.manager.store.state.taskhistory import TAKES_ROOM
+from pyswarm.manager.resources.volume_records.groups import Group, Slot
+from pyswarm.manager.resources.volume_records.index import VolumeIndex
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters

@@ -19,7 +19,7 @@ from pyswarm.common.types.container import Driver, HostOptions, Privileges
 from pyswarm.common.types.service import TaskSpec
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.manager.access.policy import permissions_of
-from pyswarm.manager.resources.volumes.mounts import shares_in
+from pyswarm.manager.resources.volume_records.mounts import shares_in
 
 _NO_OPTIONS, _NO_PRIVILEGES = HostOptions(), Privileges()
 #: Drivers every engine has without a plugin.

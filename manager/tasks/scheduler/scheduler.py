@@ -13,16 +13,16 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.task import TaskEvent
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, noted
 from pyswarm.manager.resources.allocator.transports import transports_of
-from pyswarm.manager.resources.volumes import VolumeIndex, has_data_elsewhere, keep
-from pyswarm.manager.resources.volumes.copies import remedies
-from pyswarm.manager.resources.volumes.groups import Groups
-from pyswarm.manager.resources.volumes.outdated import outdated_paths
-from pyswarm.manager.resources.volumes.sidecars import has_network
-from pyswarm.manager.resources.volumes.stopped import stopped_volumes, why_held
-from pyswarm.manager.store.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.store.state.loop import Slices
-from pyswarm.manager.store.state.taskhistory import MAX_EVENTS, PLACED, STOPPED, noted
+from pyswarm.manager.resources.volume_records import VolumeIndex, has_data_elsewhere, keep
+from pyswarm.manager.resources.volume_records.copies import remedies
+from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.outdated import outdated_paths
+from pyswarm.manager.resources.volume_records.sidecars import has_network
+from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad

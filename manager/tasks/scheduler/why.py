@@ -10,7 +10,7 @@ from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.resources.allocator.transports import why_no_wireguard
-from pyswarm.manager.resources.volumes.groups import Group
+from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.tasks.scheduler.filters import (
     AgentFilter,
     ConstraintFilter,

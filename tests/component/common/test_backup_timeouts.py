@@ -11,7 +11,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.backupstores.requests import Request
 from pyswarm.common.backupstores.rest import RETRY_FOR_S, serve_repository
 from pyswarm.common.errors import Unavailable
-from pyswarm.manager.storage.stores import relay
+from pyswarm.manager.volume_data.backupstores import relay
 from pyswarm.proto.streams import PIECE_BYTES
 
 

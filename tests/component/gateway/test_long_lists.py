@@ -16,7 +16,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.tls import MAX_MESSAGE_BYTES
 from pyswarm.common.types import ContainerSpec, Node, Service, ServiceSpec, Task, TaskSpec
-from pyswarm.manager.store.state import MAX_CHANGES, Transaction
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction
 
 TASKS = 10_000
 

@@ -11,8 +11,8 @@ from support.user_api import UserApi, serving_users
 
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.nat import with_public_addr
-from pyswarm.manager.store.state import Transaction
 
 CREATE = ("network", "create", "-d", "overlay")
 SERVICE = ("service", "create", "-d", "--no-resolve-image", "--name", "web")

@@ -133,7 +133,7 @@ async def test_the_store_may_change_while_it_is_compared_with_etcd(
         await sleep(delay_s)
 
     monkeypatch.setattr(world.clock, "sleep", change)
-    monkeypatch.setattr("pyswarm.manager.store.state.loop.SLICE_S", 0.0)
+    monkeypatch.setattr("pyswarm.manager.consensus.state.loop.SLICE_S", 0.0)
     await world.make(20)
     await world.clock.advance(1)
     assert pauses >= 20, "others run after each object"

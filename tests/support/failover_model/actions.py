@@ -16,7 +16,7 @@ from pyswarm.common.types.synchronous import (
     SyncReport,
     Verdict,
 )
-from pyswarm.manager.storage.roles import decisions
+from pyswarm.manager.volume_data.roles import decisions
 from support.failover_model import drbd
 from support.failover_model.drbd import NO_PEER, Device, Handler
 from support.failover_model.world import (

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from pyswarm.common.types.synchronous import Disk, Intent, Role, Stage, Synchronous
-from pyswarm.manager.storage.roles import decisions
+from pyswarm.manager.volume_data.roles import decisions
 from support.failover_model import drbd
 from support.failover_model.actions import ask, receive
 from support.failover_model.drbd import NO_PEER, Device, Handler

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.types.synchronous import Connection, Intent, Role, Stage
-from pyswarm.manager.storage.roles.decisions import RESTORE_GAP, doubt
+from pyswarm.manager.volume_data.roles.decisions import RESTORE_GAP, doubt
 from support.failover_model import faults
 from support.failover_model.actions import actions
 from support.failover_model.faults import Fault

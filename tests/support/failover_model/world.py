@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.volumes.drbd.decisions import Step
 from pyswarm.common.types.synchronous import Copy, Roles, Synchronous, SyncOrder, SyncReport
-from pyswarm.manager.storage.roles.decisions import Member
+from pyswarm.manager.volume_data.roles.decisions import Member
 from support.failover_model import drbd
 from support.failover_model.drbd import Device, Devices
 

@@ -13,8 +13,8 @@ from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
-from pyswarm.manager.storage.backups import records
-from pyswarm.manager.storage.backups.sets import key_of
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
 from support.simulated.host import Data, Host, origin_of
 from support.simulated.model import Model, includes

@@ -17,10 +17,10 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import JobOrder, JobStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
+from pyswarm.manager.consensus.state import Event, Store, View
+from pyswarm.manager.consensus.state.loop import StoreLoop
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
-from pyswarm.manager.store.state import Event, Store, View
-from pyswarm.manager.store.state.loop import StoreLoop
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.proto import queries
 from support.simulated.host import Container, Directory, Host

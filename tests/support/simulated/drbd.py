@@ -26,9 +26,9 @@ from pyswarm.common.types.synchronous import (
     SyncReport,
     Verdict,
 )
-from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport
+from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 from pyswarm.proto import queries
 from support.simulated.agents import Agents, Application, Network
 from support.simulated.host import Directory, Host

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pyswarm.manager.storage.operations.steps import unfinished
+from pyswarm.manager.volume_data.operations.steps import unfinished
 from support.simulated.admin import DIFFERENT_MOMENTS, Admin, problems_in, suggested_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
 from support.simulated.host import Container, Data, Directory, Host

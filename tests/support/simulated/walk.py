@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 
 from pyswarm.common.types import NodeAvailability, Task, Volume
 from pyswarm.common.volumes.names import is_path, on_host
-from pyswarm.manager.resources.volumes.copies import is_lost
-from pyswarm.manager.storage.operations.steps import unfinished
-from pyswarm.manager.storage.standby import rounds
-from pyswarm.manager.store.leading import redating
+from pyswarm.manager.consensus.leading import redating
+from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.tasks.deployments.history import history_of
+from pyswarm.manager.volume_data.operations.steps import unfinished
+from pyswarm.manager.volume_data.standby import rounds
 from support.simulated.admin import Admin, problems_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
 from support.simulated.host import Data, Directory, Host

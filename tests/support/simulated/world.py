@@ -40,6 +40,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.node import Resources, VolumeSpace
 from pyswarm.manager.cluster.membership import rescue
+from pyswarm.manager.consensus.leading.redating import RedatingLoop
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.handler_table import HANDLERS, Context
 from pyswarm.manager.control.servicer import ControlServicer
@@ -47,23 +48,22 @@ from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineSockets
 from pyswarm.manager.resources.allocator import Allocator
-from pyswarm.manager.resources.volumes.path_loop import PathKeeper
-from pyswarm.manager.resources.volumes.presence import PresenceWatcher
-from pyswarm.manager.resources.volumes.rejoin import RejoinWatcher
-from pyswarm.manager.storage.backups.catalog import BackupCatalog
-from pyswarm.manager.storage.backups.copy_loop import CopyLoop
-from pyswarm.manager.storage.backups.loop import BackupLoop
-from pyswarm.manager.storage.backups.verify_loop import VerificationLoop
-from pyswarm.manager.storage.kinds import KINDS
-from pyswarm.manager.storage.operations.jobs import JobRunner
-from pyswarm.manager.storage.operations.loop import OperationLoop
-from pyswarm.manager.storage.standby.loop import StandbyLoop
-from pyswarm.manager.storage.stores.buckets import Buckets
-from pyswarm.manager.storage.synchronous.loop import SynchronousLoop
-from pyswarm.manager.store.leading.redating import RedatingLoop
+from pyswarm.manager.resources.volume_records.path_loop import PathKeeper
+from pyswarm.manager.resources.volume_records.presence import PresenceWatcher
+from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
 from pyswarm.manager.tasks.deployments.loop import DeploymentLoop
 from pyswarm.manager.tasks.orchestrator import Orchestrator, TaskReaper, VersionFollower
 from pyswarm.manager.tasks.scheduler import Scheduler
+from pyswarm.manager.volume_data.backups.catalog import BackupCatalog
+from pyswarm.manager.volume_data.backups.copy_loop import CopyLoop
+from pyswarm.manager.volume_data.backups.loop import BackupLoop
+from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+from pyswarm.manager.volume_data.operations.loop import OperationLoop
+from pyswarm.manager.volume_data.standby.loop import StandbyLoop
+from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
 from pyswarm.proto.control.client import ControlClient
 from support.gateway_fakes import running_gateway
 from support.pki import Pki

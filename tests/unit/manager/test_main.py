@@ -12,9 +12,9 @@ from pyswarm.common.errors import (
     Unavailable,
 )
 from pyswarm.common.runtime.parent_pipe import EXIT_FATAL
+from pyswarm.manager.consensus.raft import RaftStorageError
+from pyswarm.manager.consensus.state import CorruptStateError
 from pyswarm.manager.main import exit_code
-from pyswarm.manager.store.raft import RaftStorageError
-from pyswarm.manager.store.state import CorruptStateError
 
 
 @pytest.mark.parametrize("failure", [Unavailable("x"), NotLeader(), Leaderless("x"), OutcomeUnknown("x")])

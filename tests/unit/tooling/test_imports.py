@@ -16,7 +16,7 @@ _FOR_SOME_FEATURES = ("acme", "minio", "requests", "urllib3", "scapy", "yaml", "
 _NOT_IMPORTED = {
     "daemon": (
         *("pysyncobj", "pyroute2.ndb", "pyroute2.ethtool", "pyswarm.gateway.app", "pyswarm.cli"),
-        *("pyswarm.manager.tasks", "pyswarm.manager.storage", "pyswarm.manager.control", "pyswarm.manager.ca"),
+        *("pyswarm.manager.tasks", "pyswarm.manager.volume_data", "pyswarm.manager.control", "pyswarm.manager.ca"),
     ),
     "gateway": (
         *("pysyncobj", "pyroute2", "aetcd", "aiodocker", "dnslib", "prometheus_client"),
@@ -41,10 +41,10 @@ def test_a_deferred_package_is_complete_once_one_of_its_names_is_used() -> None:
     script = """
 import sys
 from pyswarm.common.runtime.starting import importing
-with importing(deferred=["pyswarm.manager.store.raft"]):
-    from pyswarm.manager.store.raft import keys
+with importing(deferred=["pyswarm.manager.consensus.raft"]):
+    from pyswarm.manager.consensus.raft import keys
 print("pysyncobj" in sys.modules)
-from pyswarm.manager.store import raft
+from pyswarm.manager.consensus import raft
 print(raft.Keyring is keys.Keyring, "pysyncobj" in sys.modules, hasattr(raft, "Missing"))
 """
     assert _python("-c", script) == ["False", "True", "True", "False"]

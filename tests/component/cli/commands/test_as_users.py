@@ -13,7 +13,7 @@ from support.programs import run
 
 from pyswarm.cli.main import root
 from pyswarm.common.types import ContainerStatus
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 #: Separated by semicolons; those that remove something come last. Nobody listens at ``{closed}``.
 LINES = """

@@ -22,7 +22,7 @@ from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import NoDaemon
 from pyswarm.common.nodes.host_report import collect_report, files_in
 from pyswarm.common.types import NodeState, NodeStatus, Task, TaskState, TaskStatus
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.proto import queries
 
 _PROGRAMS = {

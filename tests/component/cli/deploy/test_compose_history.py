@@ -22,9 +22,9 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import protection_of
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.control.projects import locks
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.references import file_content
 from pyswarm.manager.tasks.deployments import loop
 
 LOCK = "/pyswarm/projects/app/lock"

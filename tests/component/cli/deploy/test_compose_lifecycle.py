@@ -12,8 +12,8 @@ from support.raft_cluster import eventually
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HAS_SIDECARS_LABEL
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.monitoring.status.services import examine
-from pyswarm.manager.store.state import Transaction
 
 WEB: dict[str, Any] = {"image": "web", "pull_policy": "never", "deploy": {"update_config": {"monitor": "50ms"}}}
 NIGHTLY = {"image": "once", "pull_policy": "never", "labels": {"pyswarm.schedule": "0 3 1 1 *"}}

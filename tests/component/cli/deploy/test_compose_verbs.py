@@ -14,8 +14,8 @@ from support.raft_cluster import eventually
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.monitoring.status.services import examine, service_problem
-from pyswarm.manager.store.state.statuses import status_of
 from pyswarm.manager.tasks.orchestrator.follower import VersionFollower
 
 UP_TO_DATE = "Project app is up to date"

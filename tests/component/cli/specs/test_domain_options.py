@@ -20,8 +20,8 @@ from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import DomainOptions, DomainTarget, NodeDescription
 from pyswarm.common.types.domain_status import Listener
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.store.state import Transaction
 
 CREATE = ("service", "create", "--name=app_web", "--no-resolve-image", "--update-monitor=1ms")
 UPDATE = ("service", "update", "app_web")

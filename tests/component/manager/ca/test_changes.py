@@ -15,7 +15,7 @@ from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.roots import root_ids, roots_in, succeeds
 from pyswarm.common.types import CASettings, ClusterSpec, ExternalCA, RotationStage
 from pyswarm.manager.ca.authority import create_root
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 ROTATE = ClusterSpec(ca=CASettings(force_rotate=1))
 OURS, OUR_KEY = create_root("ours", serial="ours")

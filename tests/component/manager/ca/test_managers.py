@@ -38,8 +38,8 @@ from pyswarm.daemon.membership.own_certificate import FutureCertificate, replace
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.manager.cluster.membership.bootstrap import save_bootstrap
+from pyswarm.manager.consensus.raft import UnlockKeys
 from pyswarm.manager.manager import Manager, ManagerConfig
-from pyswarm.manager.store.raft import UnlockKeys
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import dispatcher_pb2
 

@@ -21,7 +21,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.ca.authority import create_root
 from pyswarm.manager.ca.replacement import POLL_INTERVAL_S, STEP_TIMEOUT_S, RootReplacement
 from pyswarm.manager.ca.rotation import begin
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 OLD, OLD_KEY = create_root("c")
 NEW, NEW_KEY = create_root("c", serial="second")

@@ -27,8 +27,8 @@ from pyswarm.daemon.certificates import recovery
 from pyswarm.daemon.certificates.recovery import CertificateRecovery, leads_to, returned
 from pyswarm.manager.ca.authority import succession
 from pyswarm.manager.cluster.membership.joining import JoinServer
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.nodes import NodeControl
-from pyswarm.manager.store.state import Store, Transaction
 from pyswarm.proto.v1 import control_pb2 as pb
 
 DAY = timedelta(days=1)

@@ -38,10 +38,10 @@ from pyswarm.daemon.membership.restore import (
 )
 from pyswarm.daemon.state import Folders, Membership, load_membership
 from pyswarm.manager.cluster.membership.rescue import RESTORED_GRACE_S, carry_out, grace_left_s
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.swarm_backups import backup_of_folder, make_backup
-from pyswarm.manager.store.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.state import Store
 
 CLOCK = SystemClock()
 ADDR, LISTEN = "192.0.2.1", "0.0.0.0:2377"

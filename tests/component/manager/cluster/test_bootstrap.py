@@ -8,8 +8,8 @@ from support.virtual_clock import VirtualClock
 
 from pyswarm.common.types import Cluster, Node
 from pyswarm.manager.cluster.membership.bootstrap import BootstrapFile, save_bootstrap, store_bootstrap
-from pyswarm.manager.store.raft import Keyring
-from pyswarm.manager.store.raft.disk import Disk
+from pyswarm.manager.consensus.raft import Keyring
+from pyswarm.manager.consensus.raft.disk import Disk
 
 
 @pytest.mark.parametrize(

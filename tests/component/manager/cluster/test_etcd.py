@@ -10,7 +10,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.security.credentials import Credentials, with_credentials
 from pyswarm.common.types import Cluster, ManagerStatus, Node, NodeDescription, NodeState, NodeStatus, timestamp
 from pyswarm.manager.cluster.overlaymap.etcd import CHECK_INTERVAL_S, TICK_S, keep, managers_of
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.dispatcher.liveness import described
 from pyswarm.overlay.etcd.controller import EtcdHosts, EtcdPlan
 from pyswarm.overlay.etcd.plan import EtcdStep, Settled, Wait

@@ -26,9 +26,9 @@ from pyswarm.common.types import (
     PluginDescription,
 )
 from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats
+from pyswarm.manager.consensus.raft import Member
+from pyswarm.manager.consensus.state import Store, entry
 from pyswarm.manager.control.nodes import NodeControl
-from pyswarm.manager.store.raft import Member
-from pyswarm.manager.store.state import Store, entry
 from pyswarm.proto.v1 import control_pb2 as pb
 
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"x", templating=Driver(name="golang")))

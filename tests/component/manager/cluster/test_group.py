@@ -11,8 +11,8 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Cluster, ClusterSpec, ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
 from pyswarm.manager.cluster.membership.group import LAST_MANAGER, QUORUM_LOSS, ManagerGroup, RoleReconciler
-from pyswarm.manager.store.raft import Member, RaftNode
-from pyswarm.manager.store.state import Store
+from pyswarm.manager.consensus.raft import Member, RaftNode
+from pyswarm.manager.consensus.state import Store
 
 
 @dataclass

@@ -30,7 +30,7 @@ from pyswarm.daemon.membership.new_cluster import new_cluster
 from pyswarm.manager.ca import create_root
 from pyswarm.manager.cluster.membership import join_listener
 from pyswarm.manager.cluster.membership.joining import JoinServer
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 HOSTS = 60
 

@@ -25,10 +25,10 @@ from pyswarm.daemon.state import Folders
 from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
 from pyswarm.manager.cluster.membership.formats import Formats
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.domains.keys import ensure_keys
-from pyswarm.manager.store.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.state import Store, Transaction
 
 FIRST, SECOND = b"1" * 32, b"2" * 32
 

@@ -8,7 +8,7 @@ from support.managers import eventually
 from support.whole_manager import running_manager, whole_manager
 
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 

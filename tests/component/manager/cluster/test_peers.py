@@ -16,8 +16,8 @@ from pyswarm.common.errors import FailedPrecondition, LeftBehind
 from pyswarm.common.security.tls import SERVER_OPTIONS
 from pyswarm.manager.cluster.membership import peers
 from pyswarm.manager.cluster.membership.peers import GENERATION_KEY, PeerNetwork, PeerReceiver, check_generation
-from pyswarm.manager.store.raft import RaftGeneration
-from pyswarm.manager.store.state.entry import SCHEMA
+from pyswarm.manager.consensus.raft import RaftGeneration
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.proto.roles import RoleInterceptor
 from pyswarm.proto.v1 import raft_pb2_grpc
 

@@ -7,8 +7,8 @@ from support.etcd_lab import free_port
 from support.whole_manager import whole_manager
 
 from pyswarm.common.errors import ManagerUnreachable, PyswarmError, Unavailable
+from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.manager.main import exit_code
-from pyswarm.manager.store.state.entry import SCHEMA
 from pyswarm.proto.askleader import ask_leader
 from pyswarm.proto.v1 import raft_pb2, raft_pb2_grpc
 

@@ -24,13 +24,13 @@ from pyswarm.common.types import (
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import OperationState
 from pyswarm.manager.cluster.membership.rescue import RescueOrder, carry_out, has_begun, load_order
-from pyswarm.manager.storage.backups import create
-from pyswarm.manager.storage.operations import steps
-from pyswarm.manager.store.raft import RaftConfig
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.raft.storage import open_storage
-from pyswarm.manager.store.raft.types import Member
-from pyswarm.manager.store.state import Store, Transaction
+from pyswarm.manager.consensus.raft import RaftConfig
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.storage import open_storage
+from pyswarm.manager.consensus.raft.types import Member
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.volume_data.backups import create
+from pyswarm.manager.volume_data.operations import steps
 from pyswarm.overlay.etcd.controller import decode_plan, encode_plan
 from pyswarm.overlay.etcd.plan import EtcdMember, EtcdPlan
 

@@ -33,9 +33,9 @@ from pyswarm.common.types import (
     PortConfig,
     RaftSettings,
 )
+from pyswarm.manager.consensus.leading import forward
+from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.control import requests
-from pyswarm.manager.store.leading import forward
-from pyswarm.manager.store.leading.forward import LeaderCalls
 from pyswarm.proto.control.calls import CREATE_SERVICE, GET, LIST_OPERATIONS
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import error_from_rpc

@@ -39,7 +39,7 @@ from pyswarm.common.types import (
     TaskSpec,
     TaskState,
 )
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import control_pb2, control_pb2_grpc
 

@@ -25,9 +25,9 @@ from pyswarm.common.types import (
     TaskStatus,
     UpdateStatus,
 )
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.monitoring.events import EventFeed
 from pyswarm.manager.monitoring.events import feed as feed_module
-from pyswarm.manager.store.state import Store, Transaction
 
 
 class Raft:

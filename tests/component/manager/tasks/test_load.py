@@ -12,7 +12,7 @@ from support.swarm import Swarm
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import NodeAvailability, Placement, PlacementPreference, ResourceRequirements, Resources
 from pyswarm.common.types.service import SpreadOver
-from pyswarm.manager.store.state.metrics import StoreMetrics
+from pyswarm.manager.consensus.state.metrics import StoreMetrics
 
 REPLICAS = 2_000
 #: Planning everything at once takes half a second. With pauses it takes 10 to 70 ms, depending on the machine.

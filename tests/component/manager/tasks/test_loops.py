@@ -20,7 +20,7 @@ from pyswarm.common.types import (
     TaskState,
 )
 from pyswarm.common.types.container import Driver
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.orchestrator import Orchestrator
 from pyswarm.manager.tasks.orchestrator.actions import CreateTask, Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps

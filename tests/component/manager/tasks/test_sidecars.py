@@ -32,8 +32,8 @@ from pyswarm.common.types import (
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.service import GlobalService, ReplicatedJob
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
-from pyswarm.manager.store.state import Transaction
 from pyswarm.manager.tasks.orchestrator.actions import SCALED_DOWN
 
 GIB = 2**30

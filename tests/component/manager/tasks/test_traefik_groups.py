@@ -9,7 +9,7 @@ import pytest
 import yaml
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.manager.storage.backups.sets import divided
+from pyswarm.manager.volume_data.backups.sets import divided
 
 SOCKET = "/var/run/docker.sock:/var/run/docker.sock"
 TRAEFIK = {"image": "traefik:v3", "volumes": [SOCKET]}

@@ -12,7 +12,7 @@ from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL
 from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, TaskStatus
 from pyswarm.common.types.task import ContainerTraits
-from pyswarm.manager.store.state import entry
+from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "container_traits_v4.hex"
 STORED = Task(id="t", status=TaskStatus(traits=ContainerTraits(has_checked_port=True, has_image_volume=True)))

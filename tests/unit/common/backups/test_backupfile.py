@@ -8,7 +8,7 @@ import pytest
 from pyswarm.cli.commands.swarm.backup import name_at, outdated
 from pyswarm.common.backups.swarm_file import Backup, Head, decode_backup, encode_backup
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.manager.store.state.machine import Machine
+from pyswarm.manager.consensus.state.machine import Machine
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 STATE = bytes.fromhex((GOLDEN / "snapshot_v1.hex").read_text())

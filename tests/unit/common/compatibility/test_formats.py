@@ -50,9 +50,9 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.service import ServiceExtras
 from pyswarm.common.types.volume import TaskVolume
-from pyswarm.manager.store.state import Store, entry
-from pyswarm.manager.store.state.machine import Machine
-from pyswarm.manager.store.state.tables import LiveTaskTable
+from pyswarm.manager.consensus.state import Store, entry
+from pyswarm.manager.consensus.state.machine import Machine
+from pyswarm.manager.consensus.state.tables import LiveTaskTable
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 #: The kinds of objects that came after format 3.

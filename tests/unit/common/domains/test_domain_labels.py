@@ -17,7 +17,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.security.htpasswd import read_htpasswd
 from pyswarm.common.services.known_labels import label_warnings
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, Endpoint, Service, ServiceSpec, Task
-from pyswarm.manager.store.state import entry
+from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "domain_options_v4.hex"
 OPTIONS = DomainOptions(

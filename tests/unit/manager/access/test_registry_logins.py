@@ -15,7 +15,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.manager.access.registries import ANONYMOUS
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 
 NONE, OLD, NEW, OWN = (RegistryAuth(value=text) for text in ("", "old", "new", "own"))

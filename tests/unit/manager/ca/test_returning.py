@@ -19,7 +19,7 @@ from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity, locked_name
 from pyswarm.common.types import Cluster, Node, NodeDescription
 from pyswarm.manager.ca.returning import READMISSION, ReturningNode, proven, returning_node
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.dispatcher.liveness import described
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)

@@ -8,9 +8,9 @@ import pytest
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Node, NodeDescription, Service, ServiceSpec, Task, TaskState
+from pyswarm.manager.consensus.state.tables import LiveTaskTable
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.control.filters import select
-from pyswarm.manager.store.state.tables import LiveTaskTable
-from pyswarm.manager.store.state.view import LiveView
 
 
 class _NotToBeScanned(LiveTaskTable):

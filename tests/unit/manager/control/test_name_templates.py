@@ -13,7 +13,7 @@ from pyswarm.common.types.container import Mount
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of, reads_labels
 from pyswarm.manager.cluster.overlaymap.entries import _hostnames
 from pyswarm.manager.control.validate.specs import check_service
-from pyswarm.manager.resources.volumes import named_volumes
+from pyswarm.manager.resources.volume_records import named_volumes
 
 TWO_LOOPS = (
     '{{range $k,$v := .Service.Labels}}{{if eq $k "role"}}{{$v}}{{end}}{{end}}-'

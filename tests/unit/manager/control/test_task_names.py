@@ -18,9 +18,9 @@ from pyswarm.common.types import (
     Task,
     TaskState,
 )
+from pyswarm.manager.consensus.state.tables import LiveTaskTable
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.control.task_names import find_task
-from pyswarm.manager.store.state.tables import LiveTaskTable
-from pyswarm.manager.store.state.view import LiveView
 
 THEN = datetime(2026, 1, 1, tzinfo=UTC)
 GLOBAL = ServiceMode(everywhere=GlobalService())

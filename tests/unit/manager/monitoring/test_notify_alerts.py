@@ -11,10 +11,10 @@ from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import EPOCH, Cluster, Node, NodeDescription, NodeState, NodeStatus, timestamp
 from pyswarm.common.types.notify import Alert, Notification, Notifications, NotifyTarget, Queued
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
+from pyswarm.manager.consensus.state import entry
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.monitoring.notify import alerts
-from pyswarm.manager.store.state import entry
-from pyswarm.manager.store.state.view import LiveView
 
 FAILING = Problem(
     id="service/s",

@@ -16,7 +16,7 @@ from pyswarm.common.types.deployment import (
     DeploymentState,
     ProjectLock,
 )
-from pyswarm.manager.store.state import Stored, entry
+from pyswarm.manager.consensus.state import Stored, entry
 
 GOLDEN = Path(__file__).parents[3] / "golden" / "state"
 OBJECTS = (

@@ -21,8 +21,8 @@ from pyswarm.common.types import ClusterEvent, SecretSpec
 from pyswarm.manager.access.audit import Auditor, AuditTrail
 from pyswarm.manager.access.audit.request import MAX_NAME_CHARS
 from pyswarm.manager.access.audit.trail import MAX_WAITING
-from pyswarm.manager.store.state import Store
-from pyswarm.manager.store.state.notes import MAX_NOTES
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.notes import MAX_NOTES
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.v1 import control_pb2
 

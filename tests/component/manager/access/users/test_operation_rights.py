@@ -8,7 +8,7 @@ from support.stack_world import MINE, labels, stack_world
 
 from pyswarm.common.types import Object
 from pyswarm.common.types.operation import OperationSpec
-from pyswarm.manager.storage.operations import steps
+from pyswarm.manager.volume_data.operations import steps
 
 
 async def test_operations_of_other_stacks_do_not_exist_for_an_operator(tmp_path: Path) -> None:

@@ -23,10 +23,10 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.logs import LogBroker
 from pyswarm.manager.nodes.logs.nodefeed import MAX_WAITING_BYTES, NodeFeed, State
 from pyswarm.manager.nodes.logs.subscription import OPEN_TIMEOUT_S, ORDER_TIMEOUT_S, LogSubscription
-from pyswarm.manager.store.state import Transaction
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
 from pyswarm.proto.v1 import logs_pb2 as pb

@@ -26,9 +26,9 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.common.types.domain_certificate import AcmeFailure, AcmeStep, CertifiedKey, DomainCertificate
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.metrics import DomainMetrics
-from pyswarm.manager.store.state import Transaction
 
 END = datetime.now(UTC).replace(microsecond=0) + timedelta(days=60, hours=12)
 SERVER = AcmeServer("https://127.0.0.1:1/dir", "admin@example.org")

@@ -26,11 +26,11 @@ from pyswarm.daemon.membership.restore import restored_node, state_of, write_man
 from pyswarm.daemon.state import Folders, Membership
 from pyswarm.manager.ca import rotation
 from pyswarm.manager.ca.authority import create_root
+from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftNode
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.swarm_backups import make_backup
 from pyswarm.manager.resources.domains.loop import CertificateLoop
-from pyswarm.manager.store.raft import Keyring, Member, RaftConfig, RaftNode
-from pyswarm.manager.store.raft.disk import Disk
-from pyswarm.manager.store.state import Store, View
 
 NAME, CLOCK = "shop.test", SystemClock()
 ADDR, LISTEN, H1 = "192.0.2.1", "0.0.0.0:2377", NodeDescription(hostname="h1")

@@ -28,8 +28,8 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
-from pyswarm.manager.resources.volumes import keep
-from pyswarm.manager.store.state import ChangeTooLarge
+from pyswarm.manager.consensus.state import ChangeTooLarge
+from pyswarm.manager.resources.volume_records import keep
 from pyswarm.manager.tasks.dispatcher.batching import URGENT_BATCH_S
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.v1 import dispatcher_pb2 as pb

@@ -16,7 +16,7 @@ from pyswarm.common.types import ImageArrival, Node, NodeState, Service
 from pyswarm.common.types.deployment import Deployment, DeploymentSpec, DeploymentState
 from pyswarm.common.types.image import COMING, FAILED
 from pyswarm.common.types.node import NodeImage
-from pyswarm.manager.store.state import Transaction, entry
+from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.tasks.images import ImageUpkeep
 from pyswarm.manager.tasks.images.holders import holders
 

@@ -17,8 +17,8 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ImageFilter, Platform, Service, ServiceSpec, Task
 from pyswarm.common.types.node import NodeImage
 from pyswarm.common.types.service import ServiceExtras
+from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.monitoring.status.collector import StatusCollector
-from pyswarm.manager.store.state import Transaction, entry
 from pyswarm.manager.tasks.images import ImageUpkeep, LayerCacheLimits
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "compose_build_v5.hex"

@@ -32,13 +32,13 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap
+from pyswarm.manager.consensus.state import Store, Transaction
+from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.control.filters import select
 from pyswarm.manager.control.replies import page
 from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.control.validate.specs import check_service
-from pyswarm.manager.store.state import Store, Transaction
-from pyswarm.manager.store.state.statuses import status_of
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
 from pyswarm.overlay.dns.answers import ClusterNames

@@ -16,8 +16,8 @@ from pyswarm.common.docker.labels import SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import JobStatus, Placement, Service, ServiceSpec, Task, TaskState, timestamp
 from pyswarm.common.types.service import ScheduleStatus, ServiceStop
+from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.monitoring.status.services import examine, service_problem
-from pyswarm.manager.store.state import entry
 
 HOUR_S = 3600
 

@@ -40,7 +40,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.node import DiscreteGenericResource, GenericResource, NamedGenericResource
 from pyswarm.manager.control.nodes import NodeControl
-from pyswarm.manager.resources.volumes import give_up_volume
+from pyswarm.manager.resources.volume_records import give_up_volume
 from pyswarm.manager.tasks.orchestrator import Orchestrator
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.actions import NOT_RESTARTED

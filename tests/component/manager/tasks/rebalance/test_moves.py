@@ -16,7 +16,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import GlobalService, Mount, NodeAvailability, Service, ServiceMode, Task, UpdateConfig
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.task import ContainerTraits
-from pyswarm.manager.store.state.loop import Slices
+from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.tasks.rebalance.moves import planned_moves, start_move, would_help
 
 SERVER = {PROJECT_LABEL: "shop", EXPOSE_LABEL: "80"}

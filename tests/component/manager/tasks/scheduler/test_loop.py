@@ -28,8 +28,8 @@ from pyswarm.common.types import (
 from pyswarm.common.types.cluster import ClusterExtras, Policy
 from pyswarm.common.types.node import DiscreteGenericResource, GenericResource
 from pyswarm.common.types.task import TaskEvent
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.taskhistory import MAX_EVENTS
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.taskhistory import MAX_EVENTS
 from pyswarm.manager.tasks.scheduler import Scheduler
 
 

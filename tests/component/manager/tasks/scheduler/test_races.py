@@ -26,7 +26,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.common.types.service import ResourceRequirements
-from pyswarm.manager.store.state import MAX_CHANGES, StoreLoop, Transaction
+from pyswarm.manager.consensus.state import MAX_CHANGES, StoreLoop, Transaction
 from pyswarm.manager.tasks.orchestrator import Orchestrator
 from pyswarm.manager.tasks.scheduler import Scheduler
 from pyswarm.manager.tasks.scheduler.scheduler import MAX_DEBOUNCE_S

@@ -13,7 +13,7 @@ from pyswarm.common.docker.escaped_braces import escaped, unescaped
 from pyswarm.common.docker.templates import expand, sample_values
 from pyswarm.common.types import ContainerSpec, Task, TaskSpec
 from pyswarm.common.types.container import Mount, VolumeOptions
-from pyswarm.manager.resources.volumes.mounts import named_volumes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 
 def translated(directory: Path, volume: dict[str, Any], **keys: Any) -> Translation:

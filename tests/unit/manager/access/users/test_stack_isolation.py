@@ -32,7 +32,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.access.users import check_object
 from pyswarm.manager.access.users.patterns import Pattern, pattern_of
 from pyswarm.manager.access.users.volumes import require_no_adoption, require_own_volumes
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 
 
 def spec(stack: str = "shop", *, port: int = 0, region: str = "us", **container: Any) -> ServiceSpec:

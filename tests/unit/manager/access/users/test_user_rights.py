@@ -23,7 +23,7 @@ from pyswarm.common.types import (
     VolumeOptions,
 )
 from pyswarm.manager.access.users import actions, check_change
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 
 
 def mounting(options: dict[str, str], driver: str = "local") -> TaskSpec:

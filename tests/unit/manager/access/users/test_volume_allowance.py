@@ -10,9 +10,9 @@ from pyswarm.common.types import Node, Service, ServiceExtras, ServiceSpec, User
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import GIB
 from pyswarm.manager.access.users import check_object
-from pyswarm.manager.resources.volumes.managed import with_managed_mounts
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.view import LiveView
+from pyswarm.manager.resources.volume_records.managed import with_managed_mounts
 
 ANN = User(name="ann", role="operator", stacks=("shop",), volume_allowance_bytes=10 * GIB)
 PER_SLOT = "shop_data-{{.Task.Slot}}"

@@ -34,7 +34,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.manager.cluster.overlaymap.entries import replicated_ports
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
-from pyswarm.manager.store.state import Event
+from pyswarm.manager.consensus.state import Event
 from pyswarm.overlay.etcd.codec import Keys
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
 from pyswarm.overlay.mesh.proxy import proxy_routes

@@ -10,7 +10,7 @@ from pyswarm.common.types.operation import Operation, OperationSpec, OperationSt
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.manager.monitoring.status.nodes import NoLeader
-from pyswarm.manager.storage.backups.records import BACKUP
+from pyswarm.manager.volume_data.backups.records import BACKUP
 
 DAILY = volume("h3", settings=VolumeSettings(backup_every_s=DAY_S))
 LOST = node("h3", is_down=True)

@@ -12,7 +12,7 @@ from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.monitoring.events.changes import described
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.synchronous import service_notes
-from pyswarm.manager.storage.roles.decisions import Doubt
+from pyswarm.manager.volume_data.roles.decisions import Doubt
 
 DB = service("db")
 MANAGERS = [node(name, is_manager=True) for name in ("h1", "h2", "h3")]

@@ -24,9 +24,9 @@ from pyswarm.common.types import (
     TaskState,
     TaskStatus,
 )
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner, Allocation, needs_allocation
 from pyswarm.manager.resources.allocator.subnets import allocate_network, check_subnet, choose_allocation
-from pyswarm.manager.store.state.view import LiveView
 
 replace = msgspec.structs.replace
 

@@ -29,11 +29,11 @@ from pyswarm.common.types import (
     TaskSpec,
     TaskState,
 )
+from pyswarm.manager.consensus.state import entry
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.names import ContainerNameConflict, require_no_container
-from pyswarm.manager.store.state import entry
-from pyswarm.manager.store.state.view import LiveView
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state"
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

@@ -21,12 +21,12 @@ from pyswarm.common.types import (
     ServiceSpec,
 )
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.domains import refuse_host_without_proxy
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import INGRESS
-from pyswarm.manager.store.state import Transaction
-from pyswarm.manager.store.state.invariants import clash_of, problems_of, removal_clash_of
-from pyswarm.manager.store.state.view import LiveView
 from pyswarm.manager.tasks.orchestrator.actions import RollBack
 from pyswarm.manager.tasks.orchestrator.rollback import roll_back
 

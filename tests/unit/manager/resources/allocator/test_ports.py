@@ -25,13 +25,13 @@ from pyswarm.common.types import (
     ServiceSpec,
     TaskSpec,
 )
+from pyswarm.manager.consensus.state.transaction import Transaction
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.ingress import INGRESS, ensure_ingress, ingress_network
 from pyswarm.manager.resources.allocator.meshindex import free_mesh_index
 from pyswarm.manager.resources.allocator.ports import FIRST_DYNAMIC, LAST_DYNAMIC, require_unpublished
 from pyswarm.manager.resources.allocator.subnets import choose_allocation
-from pyswarm.manager.store.state.transaction import Transaction
-from pyswarm.manager.store.state.view import LiveView
 from pyswarm.overlay.etcd.model import MAX_MESH_INDEX
 
 INGRESS_NETWORK = Network(id="ing", spec=INGRESS, subnet="10.0.0.0/24", gateway="10.0.0.1", vni=4096)

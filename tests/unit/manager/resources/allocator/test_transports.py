@@ -27,10 +27,10 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.cluster import ClusterExtras, Policy
 from pyswarm.gateway.docker_json.specs import cluster_spec
+from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, attachment
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import choose_transport, refuse_older_host
-from pyswarm.manager.store.state import View
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import Snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task

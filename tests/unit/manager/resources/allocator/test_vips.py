@@ -25,10 +25,10 @@ from pyswarm.common.types import (
     TaskStatus,
     VirtualIP,
 )
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.resources.allocator.addresses import AddressPlanner
 from pyswarm.manager.resources.allocator.endpoints import allocate_endpoint
 from pyswarm.manager.resources.allocator.subnets import allocate_network
-from pyswarm.manager.store.state import Store, Transaction
 
 
 async def network(store: Store, name: str, subnet: str, ip_range: str = "") -> Network:

@@ -20,11 +20,11 @@ from pyswarm.common.types.domain_certificate import (
     HttpsKeys,
     SecretError,
 )
+from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.domains import plan
 from pyswarm.manager.resources.domains.backoff import AcmeError, with_failure
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer, acme_server
 from pyswarm.manager.resources.domains.plan import Action, Wanted
-from pyswarm.manager.store.state import entry
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "domain_certificate_v3.hex"
 NOW, HOUR, DAY = datetime(2026, 1, 1, tzinfo=UTC), timedelta(hours=1), timedelta(days=1)

@@ -11,9 +11,9 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Domain, Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
+from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.zones.protocol import Request
 from pyswarm.manager.resources.zones.settings import request_for
-from pyswarm.manager.store.state import entry
 
 NOW = timestamp(1_700_000_000)
 ZONE = Zone(

@@ -26,7 +26,7 @@ from pyswarm.common.types import (
     TaskStatus,
     timestamp,
 )
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.dispatcher.assignments import AssignmentSet
 from pyswarm.manager.tasks.dispatcher.statuses import next_status
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from support.agents import a_network, a_task
 
 from pyswarm.common.types import TaskState, TaskStatus
-from pyswarm.manager.store.state.view import LiveView
+from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.tasks.dispatcher.macs import networks_with
 
 APP, BACK = a_network(), a_network("back", 4098, "10.77.2.0/24")

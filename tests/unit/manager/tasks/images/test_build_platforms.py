@@ -7,14 +7,14 @@ from support.status_world import NOW, view_of
 
 from pyswarm.common.types import ImageCopy, Node, NodeAvailability, Placement, Platform, Service
 from pyswarm.common.types.node import NodeImage
-from pyswarm.manager.storage.recovery.host_loss import LossPlanner
-from pyswarm.manager.storage.standby.decisions import choose_target
-from pyswarm.manager.storage.synchronous.hosts import why_unfit
-from pyswarm.manager.store.state import Transaction
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.tasks.images.builds import build_architecture, unmarked_builds
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.orchestrator.plan import plan_service
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
+from pyswarm.manager.volume_data.standby.decisions import choose_target
+from pyswarm.manager.volume_data.synchronous.hosts import why_unfit
 
 
 def host(name: str, machine: str, *, is_manager: bool = False) -> Node:

@@ -22,9 +22,9 @@ from pyswarm.common.types import (
     ServiceSpec,
     TaskSpec,
 )
+from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.monitoring.events.changes import described
 from pyswarm.manager.resources.fileversions import following
-from pyswarm.manager.store.state import Store, Transaction
 
 
 def template(*secrets: tuple[str, str], config: str = "c") -> TaskSpec:

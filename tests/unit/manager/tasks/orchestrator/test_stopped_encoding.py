@@ -7,7 +7,7 @@ import msgspec
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.service import ServiceStop
-from pyswarm.manager.store.state import entry
+from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "stopped_service_v4.hex"
 STORED = (

@@ -33,7 +33,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import DiscreteGenericResource, NamedGenericResource
-from pyswarm.manager.resources.volumes.index import VolumeIndex
+from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import Snapshot
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of

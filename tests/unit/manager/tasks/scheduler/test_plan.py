@@ -29,7 +29,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.service import SpreadOver
-from pyswarm.manager.resources.volumes.index import VolumeIndex
+from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.choose import Chooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import Snapshot, is_waiting, plan_placements

@@ -29,7 +29,7 @@ from pyswarm.common.types import (
     TaskStatus,
 )
 from pyswarm.common.types.cluster import Policy
-from pyswarm.manager.resources.volumes.index import VolumeIndex
+from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import Snapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task

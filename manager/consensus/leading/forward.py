@@ -1,0 +1,184 @@
+"""Runs a call on the leader: here if this manager leads, else by forwarding it once.
+
+A change is sent again only when it is certain that no manager acted on it. Otherwise the caller is told that the
+outcome is unknown. Reads are simply repeated, and so are changes that have the same result when they are done
+twice.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import grpc
+import grpc.aio
+
+from pyswarm.common.compatibility.formats import is_marked
+from pyswarm.common.errors import FailedPrecondition, Leaderless, NotLeader, OutcomeUnknown, PyswarmError
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.security.origin import origin_metadata
+from pyswarm.common.security.tls import TLSIdentity
+from pyswarm.manager.consensus.leading.leadership import LeaderRef, RaftLeadership, not_leader
+from pyswarm.proto.control.calls import Call, Effect, Reply, Request
+from pyswarm.proto.control.streams import control_calls
+from pyswarm.proto.errors import answered, error_from_rpc, was_never_sent
+from pyswarm.proto.multiplex.caller import ServiceCalls
+from pyswarm.proto.roles import UNKNOWN_CALLER
+
+#: Metadata of a forwarded call, with the manager that forwarded it. Such a call is not forwarded again.
+FORWARDED_KEY = "pyswarm-forwarded-by"
+NO_LEADER = (
+    "The swarm does not have a leader. It's possible that too few managers are online. "
+    "Make sure more than half of the managers are online."
+)
+#: The beginning of the error, in every release, for a spec that a manager cannot read.
+UNREADABLE = "the spec cannot be read"
+#: How long a call waits for a leader.
+ELECTION_TIMEOUT_S = 5.0
+#: Without a leader, a call fails after this part of a shorter time limit, while the caller still waits for an
+#: answer.
+ELECTION_TIMEOUT_SHARE = 0.8
+POLL_S = 0.05
+#: How often a call looks whether another manager leads meanwhile.
+WATCH_LEADER_S = 0.1
+MAX_CHANNELS = 8
+
+
+class _NotSent(PyswarmError):
+    """No manager has acted on the call, so it may be sent to another leader."""
+
+
+class LeaderCalls:
+    """Runs calls of the Control service on the leader."""
+
+    def __init__(
+        self, raft: RaftLeadership, identity: TLSIdentity, clock: Clock, no_leader: Callable[[], str]
+    ) -> None:
+        self.no_leader = no_leader
+        self._raft = raft
+        self._identity = identity
+        self._node_id = identity.node_id
+        self._clock = clock
+        self._leaders: dict[tuple[str, str], ServiceCalls] = {}
+
+    async def call(
+        self,
+        call: Call[Request, Reply],
+        request: Request,
+        local: Callable[[], Awaitable[Reply]],
+        *,
+        forwarded: bool,
+        timeout_s: float,
+    ) -> Reply:
+        """Runs ``local`` here if this manager leads, else sends ``request`` to the leader. Waits a few seconds for
+        an election. Raises the error of either call, or Leaderless when there is no leader."""
+        start_s = self._clock.monotonic()
+        unknown: OutcomeUnknown | None = None
+        while True:
+            leader = self._raft.leader
+            left_s = start_s + timeout_s - self._clock.monotonic()
+            leads = self._raft.is_leader
+            if forwarded and not leads:
+                raise not_leader(self._raft)
+            try:
+                if leads:
+                    return await local()
+                if leader is not None and leader.node_id != self._node_id and left_s > 0:
+                    # The leader may be dead: its followers still name it while they are too few to elect another.
+                    return await self._send(leader, call, request, left_s)
+            except (NotLeader, _NotSent):
+                pass
+            except OutcomeUnknown as exc:
+                if call.effect is not Effect.IDEMPOTENT or forwarded:
+                    raise
+                unknown = exc
+            if self._clock.monotonic() - start_s > min(ELECTION_TIMEOUT_S, timeout_s * ELECTION_TIMEOUT_SHARE):
+                raise unknown or Leaderless(self.no_leader())
+            await self._clock.sleep(POLL_S)
+
+    async def _send(
+        self, leader: LeaderRef, call: Call[Request, Reply], request: Request, timeout_s: float
+    ) -> Reply:
+        calls = await self._calls_to(leader)
+        reply: asyncio.Future[Reply] = asyncio.ensure_future(
+            calls.call(
+                call.name, request, timeout_s, metadata=((FORWARDED_KEY, self._node_id), *origin_metadata())
+            )
+        )
+        try:
+            await self._until_done(reply, leader)
+            if not reply.done():
+                raise _lost(leader, call.effect)
+            return await reply
+        except grpc.aio.AioRpcError as exc:
+            error = error_from_rpc(exc, leader.addr)
+            if UNREADABLE in str(error) and is_marked(getattr(request, "spec", b"")):
+                raise FailedPrecondition(
+                    "this needs a newer release of pyswarm on every manager: "
+                    f"upgrade the leader, at {leader.addr}, first"
+                ) from exc
+            if str(error).startswith(UNKNOWN_CALLER):
+                # The leader was restarted, and will notice that it does not lead any more.
+                raise _NotSent(str(error)) from exc
+            if answered(exc) or exc.code() is grpc.StatusCode.UNIMPLEMENTED:
+                # A leader of an earlier release does not know every call.
+                raise error from exc
+            if was_never_sent(exc):
+                raise _NotSent(str(error)) from exc
+            if exc.code() is grpc.StatusCode.DEADLINE_EXCEEDED and call.effect is Effect.READ:
+                raise error from exc
+            raise _lost(leader, call.effect) from exc
+        finally:
+            reply.cancel()
+
+    async def _until_done(self, call: "asyncio.Future[Any]", leader: LeaderRef) -> None:
+        """Waits for the call's end, or until another manager leads, as a host that vanished never answers."""
+        while not (await asyncio.wait({call}, timeout=WATCH_LEADER_S))[0]:
+            present = self._raft.leader
+            if present is not None and present.node_id != leader.node_id:
+                return
+
+    async def _calls_to(self, leader: LeaderRef) -> ServiceCalls:
+        key = (leader.node_id, leader.addr)
+        calls = self._leaders.get(key)
+        if calls is None:
+            channel = self._identity.channel(leader.addr, expect=leader.node_id)
+            calls = self._leaders[key] = control_calls(channel)
+            if len(self._leaders) > MAX_CHANNELS:
+                await self._leaders.pop(next(iter(self._leaders))).close()
+        return calls
+
+    async def close(self) -> None:
+        """Closes the connections to other managers."""
+        leaders, self._leaders = list(self._leaders.values()), {}
+        for calls in leaders:
+            await calls.close()
+
+
+def was_forwarded(context: Any) -> bool:
+    """Whether another manager forwarded the call."""
+    return bool(forwarded_by(context))
+
+
+def forwarded_by(context: Any) -> str:
+    """The node of the manager that forwarded the call; empty if none did."""
+    return next((value for key, value in context.invocation_metadata() or () if key == FORWARDED_KEY), "")
+
+
+def leader_elsewhere(raft: RaftLeadership, node_id: str, *, forwarded: bool) -> LeaderRef:
+    """The leader to forward a stream to, on a manager ``node_id`` that does not lead. Raises NotLeader for a
+    stream that was forwarded already, and Leaderless when there is no leader."""
+    leader = raft.leader
+    if forwarded:
+        raise not_leader(raft)
+    if leader is None or leader.node_id == node_id:
+        raise Leaderless(NO_LEADER)
+    return leader
+
+
+def _lost(leader: LeaderRef, effect: Effect) -> PyswarmError:
+    if effect is Effect.READ:
+        return _NotSent(f"the connection to {leader.addr} broke")
+    return OutcomeUnknown(
+        f"the connection to the leader at {leader.addr} broke while the change was on its way: "
+        "it may or may not have been stored; check before trying again"
+    )

@@ -1,0 +1,97 @@
+"""The leader's loop that moves stored times out of the future, after a clock that was ahead is corrected."""
+
+from collections.abc import Callable, Mapping
+from datetime import datetime
+from functools import partial
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.security.roots import ROOT_BACKDATE
+from pyswarm.common.types import EPOCH, Task, timestamp
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
+from pyswarm.manager.consensus.state.entry import Stored, kind_of
+from pyswarm.manager.consensus.state.past_times import corrections, past_times, redated
+
+log = get_logger("clock")
+
+CHECK_INTERVAL_S = 10.0
+#: A new leader hears of the other nodes' clocks within this time.
+TAKEOVER_S = 20.0
+#: The change by which a correction is noticed was made a moment earlier, and has to stay the later one.
+_MARGIN_S = 1.0
+
+
+class RedatingLoop(StoreLoop):
+    """``clock_offsets_s`` returns by how much each node's clock is ahead of this one."""
+
+    name = "redating"
+
+    def __init__(self, store: Store, clock: Clock, clock_offsets_s: Callable[[], Mapping[str, float]]) -> None:
+        super().__init__(store, clock)
+        self._clock_offsets_s = clock_offsets_s
+        self._latest = EPOCH
+        self._began_s = 0.0
+        #: Since when the store is known to have times from the future, by the monotonic clock.
+        self._noticed_s: float | None = None
+
+    async def begin(self, view: View) -> None:
+        self._latest, self._began_s, self._noticed_s = EPOCH, self.clock.monotonic(), None
+        for obj in self._objects():
+            self._note(obj)
+            await self.slices.pause()
+
+    def handle(self, event: Event) -> None:
+        if event.new is not None:
+            self._note(event.new)
+
+    def _note(self, obj: Stored) -> None:
+        # Tasks are too many, and change too often, to be searched each time.
+        self._latest = max([self._latest, *((obj.updated_at,) if isinstance(obj, Task) else past_times(obj))])
+
+    def _objects(self) -> list[Stored]:
+        return [obj for table in self.store.view.tables.values() for obj in table.values()]
+
+    async def tick(self) -> None:
+        self.wake_in(CHECK_INTERVAL_S)
+        if self._latest.timestamp() <= self.clock.now() + MAX_SKEW_S:
+            self._noticed_s = None
+            return
+        if self._noticed_s is None:
+            self._noticed_s = self.clock.monotonic()
+        if self._trusts_own_clock() and self.store.can_store(features.REDATED_BACKUPS):
+            await self._redate(self.clock.monotonic() - self._noticed_s + _MARGIN_S)
+            self._latest, self._noticed_s = EPOCH, None
+
+    def _trusts_own_clock(self) -> bool:
+        """To a clock that is behind, right times seem to be from the future too."""
+        cluster = self.store.view.cluster
+        return (
+            self.clock.monotonic() >= self._began_s + TAKEOVER_S
+            and (cluster is None or (cluster.created_at - ROOT_BACKDATE).timestamp() <= self.clock.now())
+            and usual_offset_s(self._clock_offsets_s().values()) <= MAX_SKEW_S
+        )
+
+    async def _redate(self, ago_s: float) -> None:
+        before = timestamp(self.clock.now() - ago_s)
+        wrong: list[Stored] = []
+        times: set[datetime] = set()
+        for obj in self._objects():
+            now = timestamp(self.clock.now())
+            if future := [time for time in past_times(obj) if time > now]:
+                wrong.append(obj)
+                times.update(future)
+            await self.slices.pause()
+        if not wrong:
+            return
+        log.warning("a clock was ahead; correcting stored times", latest=str(max(times)), objects=len(wrong))
+        carry_out = partial(_correct, corrections(times, before))
+        for start in range(0, len(wrong), MAX_CHANGES):
+            await self.store.update_each(wrong[start : start + MAX_CHANGES], carry_out, reason="clock corrected")
+
+
+def _correct(corrected: Mapping[datetime, datetime], tx: Transaction, obj: Stored) -> bool:
+    if (current := tx.view.tables[kind_of(obj)].get(obj.id)) is not None:
+        tx.redate(redated(current, corrected))
+    return True

@@ -1,0 +1,30 @@
+"""The replicated log: PySyncObj behind our own journal, snapshots, transport and guards (docs/design/raft.md)."""
+
+from pyswarm.manager.consensus.raft.generation import RaftGeneration, parse_raft_generation
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.node import RaftNode
+from pyswarm.manager.consensus.raft.types import (
+    LogPace,
+    Member,
+    PeerSender,
+    RaftConfig,
+    RaftInvariantError,
+    RaftStorageError,
+    StateMachine,
+)
+from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
+
+__all__ = [
+    "Keyring",
+    "LogPace",
+    "Member",
+    "PeerSender",
+    "RaftConfig",
+    "RaftGeneration",
+    "RaftInvariantError",
+    "RaftNode",
+    "RaftStorageError",
+    "StateMachine",
+    "UnlockKeys",
+    "parse_raft_generation",
+]

@@ -1,0 +1,383 @@
+"""One step of Raft: read what came in, let the engine decide, make that durable, send.
+
+The order makes it safe: whatever the engine wants to send, and whatever it committed, leaves this process only
+after ``sync``. The module has no thread and no clock of its own, so that a simulation can drive it.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+from pyswarm.common.errors import InvalidArgument, NotLeader, OutcomeUnknown, Unavailable
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.manager.consensus.raft import effects as fx
+from pyswarm.manager.consensus.raft.engine import RaftEngine
+from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
+from pyswarm.manager.consensus.raft.membership import MembershipChanges
+from pyswarm.manager.consensus.raft.messages import Append, Message, decode, encode
+from pyswarm.manager.consensus.raft.snapshots import SnapshotStore
+from pyswarm.manager.consensus.raft.stock import LEADER
+from pyswarm.manager.consensus.raft.storage import Storage
+from pyswarm.manager.consensus.raft.types import Member, PeerSender, RaftConfig, StorageFullError
+from pyswarm.manager.consensus.raft.waiters import Barrier, HandOver, MemberChange, Proposal, Waiter
+
+log = get_logger("raft")
+
+#: Limits per step, so that a flood never delays heartbeats.
+_MESSAGES_PER_STEP = 1024
+_PROPOSAL_BYTES_PER_STEP = 4 * 1024 * 1024
+#: Work on more bytes than this would block the loop for too long.
+_LONG_BYTES = 64 * 1024
+#: Beyond this, messages are dropped, as a network would.
+_MAX_QUEUED_MESSAGES = 20_000
+
+#: The receiver's node id, and the message.
+Outgoing = tuple[str, Message]
+
+
+class RaftCore:
+    """Connects the engine with the network, the disk and the callers, step by step."""
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        storage: Storage,
+        sender: PeerSender,
+        emit: Callable[[list[fx.Effect]], None],
+        monotonic: Callable[[], float],
+    ) -> None:
+        self.config = config
+        #: How many entries stay in the log below a snapshot.
+        self.trailing_entries = config.trailing_entries
+        self._storage = storage
+        self._journal = storage.journal
+        self._snapshots: SnapshotStore = storage.snapshots
+        self._witness = storage.witness
+        self._sender = sender
+        self._emit = emit
+        self._monotonic = monotonic
+        self._outbox: list[Outgoing] = []
+        self.engine = RaftEngine(config, storage, self._send, monotonic)
+        self._changes = MembershipChanges(self.engine, self._fail, self._resolve, self._await_entry, sender.forget)
+        self._messages: deque[tuple[str, bytes]] = deque()
+        self._requests: deque[Waiter] = deque()
+        self._hints: deque[Callable[[], None]] = deque()
+        self._saved: deque[SnapshotInfo] = deque()
+        self._pending: dict[int, tuple[int, Waiter]] = {}
+        self._barriers: list[Barrier] = []
+        self._hand_over: HandOver | None = None
+        self._led_term: int | None = None
+        self._withheld = False
+        self._effects: list[fx.Effect] = []
+        #: Counts the steps begun. If it stands still for a while, the last step hangs.
+        self.steps = 0
+        #: How long the last ``finish`` took to make entries durable, if there were any.
+        self.sync_s: float | None = None
+        self.status = fx.Status()
+        self._publish_status()
+
+    # -- from other threads: only atomic operations on deques ----------------------------------------------
+
+    def deliver(self, sender: str, payload: bytes) -> None:
+        """Queues a message of a peer whose identity is proven."""
+        if len(self._messages) < _MAX_QUEUED_MESSAGES:
+            self._messages.append((sender, payload))
+
+    def submit(self, waiter: Waiter) -> None:
+        """Queues a request of a caller in this process."""
+        self._requests.append(waiter)
+
+    def connected(self, node_id: str) -> None:
+        """Notes that the network opened a new stream to a member."""
+        self._hints.append(lambda: self.engine.reconnected(node_id))
+
+    def ended(self, node_id: str) -> None:
+        """Notes that the process of a member has ended."""
+        self._hints.append(lambda: self.engine.ended(node_id))
+
+    def snapshot_saved(self, snapshot: SnapshotInfo) -> None:
+        """Notes that a snapshot taken here is durable, so that the log can be compacted."""
+        self._saved.append(snapshot)
+
+    # -- the step ------------------------------------------------------------------------------------------
+
+    def idle_for(self) -> float:
+        """Returns for how many seconds there is nothing to do unless something comes in."""
+        if self._messages or self._saved or (self._requests and self._hand_over is None):
+            return 0.0
+        longest = self.config.tick_s if self._hand_over or self._changes.busy else 1.0
+        return min(max(self.engine.next_due - self._monotonic(), 0.0), longest)
+
+    @property
+    def step_is_long(self) -> bool:
+        """Whether the next ``step`` may take a while: there is much to read, or a whole snapshot to check."""
+        return self._snapshots.receiving or sum(len(payload) for _, payload in self._messages) > _LONG_BYTES
+
+    @property
+    def finish_writes(self) -> bool:
+        """Whether ``finish`` waits for the disk: to store something, or to make the log shorter."""
+        return self._journal.is_pending or bool(self._saved) or self._witness.save_is_due(self._monotonic())
+
+    def step(self) -> None:
+        """Does everything except making it durable. ``finish`` must follow."""
+        now = self._monotonic()
+        self.steps += 1
+        self._take_messages()
+        self._note_leadership()
+        self._take_requests()
+        self._changes.advance(now)
+        self.engine.tick(now)
+        for node_id in self.engine.take_departed():
+            if node_id != self._changes.departing:
+                self._sender.forget(node_id)
+        for snapshot, data in self.engine.take_installed():
+            self._effects.append(fx.Restore(snapshot, data))
+        self._take_committed()
+        self._note_leadership()
+        self._take_up_leadership()
+        self._check_barriers()
+        self._check_hand_over(now)
+        self._send_entries()
+
+    def _send_entries(self) -> None:
+        """Sends a leader's entries before they are on its own disk, so that its followers write at the same time.
+
+        This is safe because nothing of it is a promise of this node (Ongaro, *Consensus: Bridging Theory and
+        Practice*, 10.2.1): with other voters, a leader counts itself as having an entry only from the next step
+        on, when ``finish`` has made it durable. A leader without other voters counts itself at once, so messages
+        with such a commit index wait for ``finish``, as does everything in a term that is not durable.
+        """
+        if self.engine.state != LEADER or self._journal.term_is_pending:
+            return
+        durable, early, rest = self._journal.durable_index, list[Outgoing](), list[Outgoing]()
+        for item in self._outbox:
+            message = item[1]
+            (early if isinstance(message, Append) and message.commit <= durable else rest).append(item)
+        if early:
+            self._outbox = rest
+            self._let_out(early)
+
+    def finish(self) -> None:
+        """Makes the step durable, then sends its messages and hands over its effects.
+
+        Raises StorageFullError while there is no space; call it again later.
+        """
+        began = self._monotonic()
+        self.sync_s = self._monotonic() - began if self._journal.sync() else None
+        outbox, self._outbox = self._outbox, []
+        self._let_out(outbox)
+        self._publish_status()
+        if self._effects:
+            effects, self._effects = self._effects, []
+            self._emit(effects)
+        while self._saved:
+            self._compact(self._saved.popleft())
+        self._witness.save(began)
+
+    def withhold_leadership(self) -> None:
+        """Reports the leadership as lost, while the disk is full or hangs. May be called from any thread.
+
+        The next ``step`` comes when the disk works again, and takes the leadership up if nobody else did.
+        """
+        self._emit([fx.LeadershipLost(self.status.term)])
+        # Set last: a step that begins meanwhile must not take the leadership up before it is reported as lost.
+        self._withheld = True
+
+    def abandon(self) -> None:
+        """Answers all callers that still wait, as the node stops. Nothing is sent that was not made durable."""
+        withheld, self._effects = self._effects, []
+        for effect in withheld:
+            if isinstance(effect, fx.CommittedEntries):
+                for waiter in effect.waiters.values():
+                    self._fail(waiter, OutcomeUnknown("this manager stopped before the change was durable here"))
+            elif isinstance(effect, fx.ReadIndex | fx.Resolve):
+                self._fail(effect.waiter, Unavailable("this manager is stopping"))
+            elif isinstance(effect, fx.Fail | fx.LeadershipLost):
+                self._effects.append(effect)
+        for index, (_, waiter) in sorted(self._pending.items()):
+            self._effects.append(
+                fx.Fail(waiter, OutcomeUnknown(f"this manager stopped; entry {index} may be stored"))
+            )
+        self._pending.clear()
+        waiting: list[Waiter] = [*self._requests, *self._barriers]
+        if self._hand_over is not None:
+            waiting.append(self._hand_over)
+        self._requests.clear()
+        self._barriers.clear()
+        self._hand_over = None
+        self._effects += [fx.Fail(w, Unavailable("this manager is stopping")) for w in waiting]
+        self._changes.abandon(Unavailable("this manager is stopping"))
+        if self._led_term is not None:
+            self._effects.append(fx.LeadershipLost(self._led_term))
+            self._led_term = None
+        effects, self._effects = self._effects, []
+        self._emit(effects)
+
+    def _let_out(self, messages: list[Outgoing]) -> None:
+        for node_id, message in messages:
+            addr = self._addr_of(node_id)
+            if addr:
+                self._sender.send(node_id, addr, encode(message))
+
+    # -- parts of a step --------------------------------------------------------------------------------------
+
+    def _send(self, node_id: str, message: Message) -> None:
+        self._outbox.append((node_id, message))
+
+    def _addr_of(self, node_id: str) -> str:
+        heard = self.engine.heard_addr.get(node_id)
+        if heard:
+            return heard
+        learner = self._changes.learner
+        if learner is not None and learner.node_id == node_id:
+            return learner.addr
+        return next((m.addr for m in self.engine.members if m.node_id == node_id), "")
+
+    def _take_messages(self) -> None:
+        for _ in range(min(len(self._messages), _MESSAGES_PER_STEP)):
+            sender, payload = self._messages.popleft()
+            try:
+                self.engine.receive(sender, decode(payload))
+            except InvalidArgument as exc:
+                log.warning("message dropped", sender=sender, reason=str(exc))
+            except StorageFullError:
+                log.warning("no space for a snapshot; requesting it again", sender=sender)
+        # Hints come after the messages received before them: a last message is no sign that its sender lives.
+        while self._hints and not self._messages:
+            self._hints.popleft()()
+
+    def _take_requests(self) -> None:
+        size = 0
+        while self._requests and size < _PROPOSAL_BYTES_PER_STEP and self._hand_over is None:
+            waiter = self._requests.popleft()
+            if not waiter.claim():
+                continue
+            if self.engine.state != LEADER:
+                self._fail(waiter, self._not_leader())
+            elif isinstance(waiter, Proposal):
+                size += len(waiter.command)
+                self._await_entry(*self.engine.append(REGULAR + waiter.command), waiter)
+            elif isinstance(waiter, Barrier):
+                waiter.seq = self.engine.want_answers()
+                waiter.index = max(self.engine.commit_index, self.engine.noop_index)
+                self._barriers.append(waiter)
+                self.engine.send_soon(beat=True)
+            elif isinstance(waiter, MemberChange):
+                self._changes.begin(waiter)
+            elif isinstance(waiter, HandOver):
+                self._hand_over = waiter
+
+    def _await_entry(self, index: int, term: int, waiter: Waiter) -> None:
+        self._pending[index] = (term, waiter)
+
+    def _take_committed(self) -> None:
+        entries = self.engine.take_committed()
+        if not entries:
+            return
+        waiters: dict[int, Waiter] = {}
+        if self._pending:
+            for _, index, term in entries:
+                waiting = self._pending.pop(index, None)
+                if waiting is None:
+                    continue
+                if waiting[0] == term:
+                    waiters[index] = waiting[1]
+                else:
+                    self._fail(waiting[1], OutcomeUnknown("another leader took over while the change was stored"))
+        self._effects.append(fx.CommittedEntries(entries, waiters))
+
+    def _note_leadership(self) -> None:
+        leading = self.engine.term if self.engine.state == LEADER else None
+        if leading == self._led_term:
+            return
+        if self._led_term is not None:
+            self._effects.append(fx.LeadershipLost(self._led_term))
+            self._fail_all_waiting()
+        self._led_term = leading
+        if leading is not None:
+            self._effects.append(fx.LeadershipGained(leading, self.engine.noop_index))
+
+    def _take_up_leadership(self) -> None:
+        if self._withheld:
+            self._withheld = False
+            if self._led_term is not None:
+                self._effects.append(fx.LeadershipGained(self._led_term, self.engine.noop_index))
+
+    def _fail_all_waiting(self) -> None:
+        for index, (_, waiter) in sorted(self._pending.items()):
+            text = f"leadership was lost while the change was stored; it may or may not be there (entry {index})"
+            self._fail(waiter, OutcomeUnknown(text))
+        self._pending.clear()
+        for barrier in self._barriers:
+            self._fail(barrier, self._not_leader())
+        self._barriers.clear()
+        self._changes.abandon(self._not_leader())
+        if self._hand_over is not None:
+            self._resolve(self._hand_over, None)
+            self._hand_over = None
+
+    def _check_barriers(self) -> None:
+        if not self._barriers:
+            return
+        waiting = []
+        for barrier in self._barriers:
+            if self.engine.quorum_since(barrier.seq):
+                self._effects.append(fx.ReadIndex(barrier, barrier.index))
+            elif not barrier.future.done():
+                waiting.append(barrier)
+        self._barriers = waiting
+
+    def _check_hand_over(self, now: float) -> None:
+        waiter, engine = self._hand_over, self.engine
+        if waiter is None:
+            return
+        candidates = [n.id for n in engine.others if engine.match_of(n.id) == self._journal.last_index]
+        if now >= waiter.deadline or not engine.others:
+            self._fail(waiter, Unavailable("no other manager could take over the leadership in time"))
+            self._hand_over = None
+        elif candidates and now - waiter.asked_at > self.config.election_max_s:
+            waiter.asked_at = now
+            engine.hand_over(engine.most_recent(candidates))
+
+    def _compact(self, snapshot: SnapshotInfo) -> None:
+        if self._snapshots.adopt(snapshot):
+            self._journal.shorten(snapshot.index)
+            self._storage.forget_old_keys()
+            keep = self.trailing_entries, self.config.trailing_bytes
+            start = self._journal.trailing_start(snapshot.index, *keep)
+            self._journal.compact(self.engine.compactable(start))
+
+    def _not_leader(self) -> NotLeader:
+        leader_id = self.engine.leader_id
+        if leader_id is None or leader_id == self.config.node_id:
+            return NotLeader()
+        return NotLeader(self._addr_of(leader_id), leader_id)
+
+    def _fail(self, waiter: Waiter, error: Exception) -> None:
+        self._effects.append(fx.Fail(waiter, error))
+
+    def _resolve(self, waiter: Waiter, result: Any) -> None:
+        self._effects.append(fx.Resolve(waiter, result))
+
+    def _publish_status(self) -> None:
+        engine = self.engine
+        leader_id, old = engine.leader_id, self.status
+        leader = None
+        if leader_id is not None:
+            addr = self.config.addr if leader_id == self.config.node_id else self._addr_of(leader_id)
+            if old.leader is not None and (old.leader.node_id, old.leader.addr) == (leader_id, addr):
+                leader = old.leader
+            else:
+                leader = Member(leader_id, addr)
+        status = fx.Status(
+            engine.term,
+            engine.state == LEADER,
+            leader,
+            engine.members,
+            engine.commit_index,
+            self._journal.last_index,
+            engine.elections,
+            self._journal.last_term,
+        )
+        if status != old:
+            self.status = status

@@ -1,0 +1,286 @@
+"""The Raft engine of one node: PySyncObj with its unsafe paths closed.
+
+PySyncObj itself does terms and votes, the election, the commit rule and the check for a quorum. This package
+checks everything that comes in (``receive``), adds to the election (``election``), and has its own replication and
+snapshots (``replication``, ``follower``), membership and log (``journal``).
+
+Used on one thread. Nothing here waits, sends or syncs: messages go to an outbox and committed entries to a list,
+and both leave only after the journal was made durable.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from pysyncobj.node import Node
+
+from pyswarm.manager.consensus.raft.election import WAKE_FRACTION, Election
+from pyswarm.manager.consensus.raft.entries import SnapshotInfo
+from pyswarm.manager.consensus.raft.follower import Follower
+from pyswarm.manager.consensus.raft.last_seen import LastSeenExchange
+from pyswarm.manager.consensus.raft.messages import (
+    Append,
+    AppendAck,
+    LastSeenReply,
+    LastSeenRequest,
+    Marks,
+    Message,
+    SnapshotAck,
+    SnapshotChunk,
+    TimeoutNow,
+    Vote,
+    VoteReply,
+)
+from pyswarm.manager.consensus.raft.replication import Replicator
+from pyswarm.manager.consensus.raft.stock import FOLLOWER, LEADER, StockEngine
+from pyswarm.manager.consensus.raft.storage import Storage
+from pyswarm.manager.consensus.raft.types import Member, RaftConfig
+
+
+class RaftEngine(StockEngine):
+    """``tick`` and ``receive`` drive it; ``append`` proposes; the rest answers questions."""
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        storage: Storage,
+        send: Callable[[str, Message], None],
+        monotonic: Callable[[], float],
+    ) -> None:
+        # Set before the base class runs: it looks at every attribute.
+        self.heard_addr: dict[str, str] = {}
+        self.elections = 0
+        self._send = send
+        #: The membership that PySyncObj's nodes are made of, and the index of its entry.
+        self._adopted: tuple[int, tuple[Member, ...]] = (-1, ())
+        self._departed: list[str] = []
+        self._ticked_at = monotonic()
+        self._next_beat = 0.0
+        self._follower = Follower(self, storage.snapshots, send)
+        self._election = Election(self, storage.standing, send)
+        self._last_seen = LastSeenExchange(self, storage, send)
+        super().__init__(config, storage.journal, self._from_stock, monotonic)
+        self._replicator = Replicator(
+            config, storage.journal, storage.snapshots, self.next_index, self.match_index, self.answered_at, send
+        )
+        self.adopt_membership()
+        self.stock_tick()
+        if len(self.members) == 1 and self.is_voter:
+            self.campaign_at_once()
+
+    # -- state -----------------------------------------------------------------------------------------------
+
+    @property
+    def hears_leader(self) -> bool:
+        """See ``Election.leader_is_heard``. Any thread may read it."""
+        return self._election.leader_is_heard()
+
+    @property
+    def next_due(self) -> float:
+        """When ``tick`` has something to do even if nothing comes in."""
+        if self.state == LEADER:
+            return self._next_beat if self.others or self.learners else self._ticked_at + 1.0
+        if not self.is_voter:
+            return self._ticked_at + 1.0
+        # Wakes in between, too, so that ``tick`` can tell a long pause of this process from a silent leader.
+        return min(self.election_deadline, self._ticked_at + self.config.election_min_s * WAKE_FRACTION)
+
+    # -- what drives it ----------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> None:
+        """Runs elections, the commit rule and heartbeats."""
+        self._last_seen.ask(now)
+        if self.state != LEADER:
+            self._election.tick(now, self._ticked_at)
+        self._ticked_at = now
+        term = self.term
+        self.stock_tick()
+        if self.term != term and self.state != FOLLOWER:
+            self.elections += 1
+        self._election.ticked()
+
+    def append(self, command: bytes) -> tuple[int, int]:
+        """As leader: adds an entry, to be sent with the next tick. Returns its index and term."""
+        index = self.journal.last_index + 1
+        self.journal.add(command, index, self.term)
+        self.send_soon()
+        return index, self.term
+
+    def send_soon(self, beat: bool = False) -> None:
+        """Feeds the members at the next tick; with ``beat`` also those that have everything."""
+        self.feed_at(0.0)
+        if beat:
+            self._next_beat = 0.0
+
+    def want_answers(self) -> int:
+        """Has the members answer what they are sent from now on; returns the number of the last message before."""
+        return self._replicator.want_answers()
+
+    def answered_since(self, node_id: str, seq: int) -> bool:
+        """Whether that node answered a message sent after number ``seq``."""
+        return self._replicator.answered_since(node_id, seq)
+
+    def quorum_since(self, seq: int) -> bool:
+        """Whether a majority answered messages after number ``seq``, which proves that this node still leads."""
+        others = self.others
+        count = 1 + sum(1 for n in others if self._replicator.answered_since(n.id, seq))
+        return count * 2 > len(others) + 1
+
+    def match_of(self, node_id: str) -> int:
+        """As leader: up to which entry that node is known to have the log."""
+        return self.match_index.get(Node(node_id), 0)
+
+    def most_recent(self, node_ids: list[str]) -> str:
+        """Returns the one of these nodes that this leader heard last."""
+        return max(node_ids, key=lambda n: (self.answered_at.get(Node(n), 0.0), n))
+
+    def compactable(self, index: int) -> int:
+        """Limits ``index``, up to which the log is to be compacted, while a member receives an older snapshot."""
+        lowest = self._replicator.lowest_transfer()
+        return index if lowest is None else min(index, lowest)
+
+    def reconnected(self, node_id: str) -> None:
+        """Notes that a new stream to that member is open: messages on the old one may be lost."""
+        if self.state == LEADER:
+            self._replicator.reconnected(node_id)
+            self.send_soon(beat=True)
+
+    def ended(self, node_id: str) -> None:
+        """Notes that the process of that member has ended. If it led, this node campaigns sooner."""
+        if self.state == FOLLOWER and node_id == self.leader_id:
+            self._election.leader_ended(node_id, self.monotonic())
+
+    def hand_over(self, node_id: str) -> None:
+        """Asks a member that has the whole log to campaign at once."""
+        self._send(node_id, TimeoutNow(self.config.addr, self.term))
+
+    # -- membership ----------------------------------------------------------------------------------------------
+
+    def adopt_membership(self) -> None:
+        """Has PySyncObj use the newest membership in the log, which counts even before it is committed."""
+        if self._adopted == self.journal.config:
+            return
+        self._adopted = self.journal.config
+        old = set(self.others)
+        new = {Node(m.node_id) for m in self.members if m.node_id != self.config.node_id}
+        for node in old - new:
+            self._replicator.drop(node.id)
+            self._election.departed(node.id)
+            self._departed.append(node.id)
+        self.set_nodes(new, set(self.learners) - new)
+
+    def take_departed(self) -> list[str]:
+        """Returns who left the membership since the last call."""
+        taken, self._departed = self._departed, []
+        return taken
+
+    def add_learner(self, node_id: str) -> None:
+        """Replicates to a node that does not vote (yet, or any longer)."""
+        self.set_nodes(set(self.others), {*self.learners, Node(node_id)})
+        self.send_soon(beat=True)
+
+    def drop_learner(self, node_id: str) -> None:
+        """Stops replicating to a learner."""
+        learners = set(self.learners)
+        if Node(node_id) in learners:
+            self.set_nodes(set(self.others), learners - {Node(node_id)})
+            self._replicator.drop(node_id)
+
+    # -- messages ---------------------------------------------------------------------------------------------
+
+    def receive(self, sender: str, message: Message) -> None:
+        """Handles one message whose sender is proven. Answers of non-members are dropped.
+
+        Requests of a node that is not known as a member here are judged by their term and log like any other: the
+        entry that makes it a member may still be missing here, and could never arrive if they were dropped.
+        """
+        if isinstance(message, AppendAck | VoteReply | SnapshotAck | LastSeenReply):
+            if self.is_member(sender) or Node(sender) in self.learners:
+                self._on_answer(sender, message)
+            return
+        self.heard_addr[sender] = message.addr
+        if isinstance(message, LastSeenRequest):
+            self._last_seen.asked(sender, message)
+            return
+        if isinstance(message, Marks):
+            self._last_seen.told(sender, message)
+            return
+        self._last_seen.saw(sender, message)
+        if isinstance(message, Append | SnapshotChunk):
+            if self._follower.accepts(sender, message):
+                self._election.leader_heard()
+                self._follower.receive(sender, message)
+                self.adopt_membership()
+            if isinstance(message, Append):
+                self._last_seen.saw_commit(sender, message)
+        elif isinstance(message, Vote):
+            self._election.on_request(sender, message)
+        elif message.term == self.term and sender == self.leader_id and self.is_voter:
+            self._election.take_over()
+
+    def _on_answer(self, sender: str, message: AppendAck | VoteReply | SnapshotAck | LastSeenReply) -> None:
+        promised = isinstance(message, VoteReply) and message.pre and message.granted
+        if not promised:
+            self._last_seen.saw(sender, message)
+        if isinstance(message, LastSeenReply):
+            # Before the answer's term is taken over: it is compared with what this node itself knew.
+            self._last_seen.answered(sender, message)
+        if message.term > self.term and not promised:
+            self.become_follower(message.term)
+        elif isinstance(message, VoteReply):
+            self._election.on_reply(sender, message)
+        elif isinstance(message, AppendAck | SnapshotAck) and self.state == LEADER and message.term == self.term:
+            node, now = Node(sender), self.monotonic()
+            self.answered_at[node] = now
+            if isinstance(message, AppendAck):
+                more = self._replicator.acknowledged(node, message)
+            else:
+                more = self._replicator.snapshot_acknowledged(node, message, self.term, now)
+            if more:
+                self.send_soon()
+
+    def _from_stock(self, node_id: str, message: dict[str, Any]) -> None:
+        """Sends what PySyncObj itself sends: requests for votes, and votes. Acknowledgements are ours."""
+        if message["type"] == "request_vote":
+            last, term = message["last_log_index"], message["last_log_term"]
+            self._send(
+                node_id, Vote(self.config.addr, message["term"], last, term, False, self._election.transfer)
+            )
+        elif message["type"] == "response_vote":
+            self._send(node_id, VoteReply(message["term"], True, False))
+
+    def take_installed(self) -> list[tuple[SnapshotInfo, bytes]]:
+        """Returns the snapshots that the state machine must be restored from."""
+        return self._follower.take_installed()
+
+    # -- called by PySyncObj -------------------------------------------------------------------------------------
+
+    def on_new_term(self) -> None:
+        """Forgets the votes, which belong to one term."""
+        self._election.new_term()
+
+    def on_leading(self) -> None:
+        """Forgets the members' progress, which each leadership finds out again."""
+        self._replicator.reset()
+        self._next_beat = 0.0
+
+    def on_leadership_end(self) -> None:
+        """Forgets the members' progress and the learners, and waits for another leader."""
+        self.wait_for_leader(self.monotonic())
+        self._replicator.reset()
+        self.set_nodes(set(self.others), set())
+
+    def on_feed(self) -> None:
+        """Sends every member what it lacks; on a heartbeat, something to everybody."""
+        now = self.monotonic()
+        beat = now >= self._next_beat
+        if beat:
+            self._next_beat = now + self.config.heartbeat_s
+        self.feed_at(self._next_beat)
+        for node in (*self.others, *self.learners):
+            self._replicator.feed(node, self.term, self.commit_index, now, beat)
+        if beat:
+            self._last_seen.tell(now)
+
+    def may_campaign(self) -> bool:
+        """Only a member of the newest membership, alone or after a pre-vote."""
+        return self._election.may_campaign()

@@ -1,0 +1,107 @@
+"""Exchanges the last-seen term and index with the other members, to detect a rolled-back disk.
+
+``witness`` explains why, and stores this. This module decides what to note, tell and ask, and when.
+"""
+
+from collections.abc import Callable
+
+from pyswarm.manager.consensus.raft.messages import Append, LastSeenReply, LastSeenRequest, Marks, Message, Vote
+from pyswarm.manager.consensus.raft.stock import LEADER, StockEngine
+from pyswarm.manager.consensus.raft.storage import Storage
+
+_TELL_EVERY_S = 1.0
+
+
+class LastSeenExchange:
+    """Keeps one engine's witness and standing up to date."""
+
+    def __init__(self, engine: StockEngine, storage: Storage, send: Callable[[str, Message], None]) -> None:
+        self._engine = engine
+        self._witness = storage.witness
+        self._standing = storage.standing
+        self._send = send
+        self._tell_at = 0.0
+        self._was_asked_to_vote = False
+
+    # -- asking ----------------------------------------------------------------------------------------------
+
+    def ask(self, now: float) -> None:
+        """Asks the others what they know of this node, when it is time to."""
+        if now < self._standing.ask_at:
+            return
+        engine, others = self._engine, self._others()
+        # A candidate may need the vote of a new member that has not got the entry of its admission yet.
+        if not engine.is_voter and not (self._was_asked_to_vote and others):
+            return
+        for node_id, request in self._standing.requests(now, engine.config.addr, engine.term, others).items():
+            self._send(node_id, request)
+
+    def answered(self, sender: str, reply: LastSeenReply) -> None:
+        """Takes an answer. Raises RaftStorageError if it knows of more than this node's disk holds."""
+        engine = self._engine
+        self._standing.answer(engine.monotonic(), sender, reply, engine.term, engine.journal, self._others())
+
+    def _others(self) -> list[str]:
+        return [n.id for n in self._engine.others]
+
+    # -- seeing ----------------------------------------------------------------------------------------------
+
+    def saw(self, sender: str, message: Message) -> None:
+        """Notes the term of a message, which was durable before the message was sent. A pre-vote's is not."""
+        self._was_asked_to_vote |= isinstance(message, Vote)
+        if not (isinstance(message, Vote) and message.pre):
+            self._witness.note(sender, message.term)
+
+    def saw_commit(self, leader: str, message: Append) -> None:
+        """Notes the entry up to which a leader says the log is committed, as it has that itself. Called after its
+        entries were taken."""
+        index, engine = message.commit, self._engine
+        sure = engine.journal.base_index <= index <= engine.commit_index
+        self._witness.note(leader, 0, index, engine.journal.term_at(index) if sure else 0)
+
+    def _note_matches(self) -> None:
+        """Notes which committed entries the members have. A later leader may replace the others."""
+        engine = self._engine
+        for node, match in engine.match_index.items():
+            index = min(match, engine.commit_index)
+            term = engine.journal.term_at(index) if index >= engine.journal.base_index else 0
+            self._witness.note(node.id, 0, index, term)
+
+    # -- telling -----------------------------------------------------------------------------------------------
+
+    def tell(self, now: float) -> None:
+        """As leader: tells the others what is known here, when it is time to, so that they remember it."""
+        if now < self._tell_at:
+            return
+        self._tell_at = now + _TELL_EVERY_S
+        self._note_matches()
+        self._trim()
+        known = self._witness.known()
+        for node_id in self._others():
+            self._send(node_id, Marks(self._engine.config.addr, self._engine.term, known))
+
+    def told(self, sender: str, message: Marks) -> None:
+        """Takes over what the leader knows of the other members. What this node had is on its own disk."""
+        engine = self._engine
+        if message.term == engine.term and sender == engine.leader_id:
+            self._witness.learn([k for k in message.known if k.node_id != engine.config.node_id])
+            self._trim()
+
+    def _trim(self) -> None:
+        engine = self._engine
+        if engine.journal.config[0] <= engine.commit_index:
+            self._witness.trim({member.node_id for member in engine.members})
+
+    def asked(self, sender: str, request: LastSeenRequest) -> None:
+        """Answers what is known of the sender, and remembers on which folder it runs.
+
+        The sender may not be a member here yet, as the entry that makes it one may still be on its way. It asks
+        only until it is answered.
+        """
+        if self._engine.state == LEADER:
+            self._note_matches()
+        mark = self._witness.recall(sender, request.folder_id)
+        answer = LastSeenReply(self._engine.term, request.run, mark.term, mark.index, mark.entry_term)
+        self._send(sender, answer)
+        self._witness.runs_on(sender, request.folder_id)
+        self._standing.met(sender, request.run)

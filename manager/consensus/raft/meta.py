@@ -1,0 +1,106 @@
+"""Two small checksummed files: whose data this is, and the term and vote that must never be forgotten."""
+
+from pathlib import Path
+
+import msgspec
+
+from pyswarm.manager.consensus.raft.disk import REMEDY, Disk, seal, unseal
+from pyswarm.manager.consensus.raft.generation import ForcedMembership, RaftGeneration
+from pyswarm.manager.consensus.raft.types import Member, RaftStorageError
+
+_META_MAGIC = b"PSWMETA1"
+_VOTE_MAGIC = b"PSWVOTE1"
+
+
+class Meta(msgspec.Struct, frozen=True):
+    """Whose data a folder holds.
+
+    Written last when the folder is set up: without it the folder counts as empty. A rescue replaces it.
+    """
+
+    node_id: str
+    cluster_id: str
+    #: The membership before the first entry of the log.
+    members: tuple[Member, ...]
+    #: Chosen at random when the folder is set up: by it the other members remember what this one had.
+    folder_id: str = ""
+    generation: RaftGeneration = RaftGeneration()
+    #: The newest rescue of this folder, if there was one.
+    forced: ForcedMembership | None = None
+
+
+class _Vote(msgspec.Struct, frozen=True):
+    term: int = 0
+    voted_for: str | None = None
+
+
+def is_set_up(folder: Path, disk: Disk) -> bool:
+    """Whether the folder holds a node's data."""
+    return disk.exists(_path(folder))
+
+
+def load_meta(folder: Path, disk: Disk) -> Meta | None:
+    """The folder's meta file, None when the folder was never set up."""
+    if not is_set_up(folder, disk):
+        return None
+    path = _path(folder)
+    body = unseal(_META_MAGIC, disk.read(path), path)
+    return msgspec.msgpack.decode(body, type=Meta)
+
+
+def save_meta(folder: Path, meta: Meta, disk: Disk) -> None:
+    """Writes the meta file; from then on the folder counts as set up."""
+    disk.write_beside(_path(folder), seal(_META_MAGIC, msgspec.msgpack.encode(meta)))
+
+
+def _path(folder: Path) -> Path:
+    return folder / "meta"
+
+
+class HardState:
+    """The current term and vote. ``set`` changes memory; ``save`` makes it durable before anything is sent."""
+
+    def __init__(self, folder: Path, disk: Disk) -> None:
+        self._path = folder / "vote"
+        self._disk = disk
+        self._value = _Vote()
+        self._dirty = False
+
+    def create(self) -> None:
+        """Writes the state of a node that never ran: term 0 and no vote."""
+        self._dirty = True
+        self.save()
+
+    def load(self) -> None:
+        """Reads the file. If it is missing or damaged the node must stop, because it may have voted."""
+        if not self._disk.exists(self._path):
+            raise RaftStorageError(f"{self._path} is missing: {REMEDY}")
+        body = unseal(_VOTE_MAGIC, self._disk.read(self._path), self._path)
+        self._value = msgspec.msgpack.decode(body, type=_Vote)
+
+    @property
+    def term(self) -> int:
+        """The newest term this node knows."""
+        return self._value.term
+
+    @property
+    def voted_for(self) -> str | None:
+        """The node this one voted for in that term."""
+        return self._value.voted_for
+
+    @property
+    def dirty(self) -> bool:
+        """Whether there is something to save."""
+        return self._dirty
+
+    def set(self, term: int, voted_for: str | None) -> None:
+        """Changes the term, or the vote in it."""
+        if term != self.term or voted_for != self.voted_for:
+            self._value = _Vote(term, voted_for)
+            self._dirty = True
+
+    def save(self) -> None:
+        """Makes the term and the vote durable."""
+        if self._dirty:
+            self._disk.write_beside(self._path, seal(_VOTE_MAGIC, msgspec.msgpack.encode(self._value)))
+            self._dirty = False

@@ -1,0 +1,453 @@
+"""``RaftNode``: what the rest of pyswarm uses. It runs on the caller's loop, and long work on a thread."""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, cast
+
+from prometheus_client import CollectorRegistry
+
+from pyswarm.common.errors import InvalidArgument, OutcomeUnknown, Unavailable
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.loop_calls import LoopCalls
+from pyswarm.manager.consensus.raft import effects as fx
+from pyswarm.manager.consensus.raft.applier import Applier
+from pyswarm.manager.consensus.raft.core import RaftCore
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.driver import FinishStep, LoopDriver, Next, Pause, TakeStep, WorkDriver
+from pyswarm.manager.consensus.raft.entries import SnapshotInfo
+from pyswarm.manager.consensus.raft.generation import RaftGeneration
+from pyswarm.manager.consensus.raft.journal import GENESIS_INDEX, GENESIS_TERM
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.metrics import RaftMetrics
+from pyswarm.manager.consensus.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft.types import (
+    LogPace,
+    Member,
+    PeerSender,
+    RaftConfig,
+    StateMachine,
+    StorageFullError,
+)
+from pyswarm.manager.consensus.raft.waiters import Barrier, HandOver, MemberChange, Proposal, Waiter
+
+log = get_logger("raft")
+
+_FULL_RETRY_S = 0.2
+#: How long callers wait for a disk that is full or hangs before they are told.
+_DISK_TIMEOUT_S = 2.0
+
+
+class RaftNode:
+    """One member of the replicated log.
+
+    ``initial_members`` are given once: exactly this node to begin a new cluster, the leader's list to join
+    one. A folder that already holds data goes on from there whatever is given. ``on_failure`` is called on
+    the loop if the node had to stop by itself; after that every call fails.
+    """
+
+    def __init__(
+        self,
+        config: RaftConfig,
+        state_machine: StateMachine,
+        sender: PeerSender,
+        *,
+        initial_members: Sequence[Member] | None = None,
+        keys: Keyring | None = None,
+        collectors: CollectorRegistry | None = None,
+        on_failure: Callable[[Exception], None] | None = None,
+        disk: Disk | None = None,
+        driver: WorkDriver | None = None,
+        pace: Callable[[], LogPace] = LogPace,
+        monotonic: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._config = config
+        self._machine = state_machine
+        self._sender = sender
+        self._initial_members = None if initial_members is None else tuple(initial_members)
+        self._on_failure = on_failure
+        self._disk = disk or Disk()
+        self._keys = keys or Keyring(Path(config.data_dir), self._disk)
+        self._pace = pace
+        self._monotonic = monotonic
+        self._metrics = RaftMetrics(collectors)
+        self._metrics.applied_index.set_function(lambda: self.applied_index)
+        self._callbacks: list[Callable[[bool, int], None]] = []
+        self._on_leader: Callable[[], None] = lambda: None
+        self._leader_told: Member | None = None
+        self._driver = driver or LoopDriver()
+        self._stopping = False
+        self._calls = LoopCalls()
+        self._storage: Storage | None = None
+        self._core: RaftCore | None = None
+        self._applier: Applier | None = None
+        #: The core's count of steps at the last two calls of ``_watch_disk``.
+        self._steps_seen = -1, -1
+        self._disk_watchdog: asyncio.TimerHandle | None = None
+        self._changing = asyncio.Lock()
+        self._outstanding = 0
+        self._replay_until_index = 0
+        self._limits: set[asyncio.Timeout] = set()
+        #: Why nothing can be stored here at the moment, or empty.
+        self.trouble = ""
+        self.failure: Exception | None = None
+        #: The Raft group that this node belongs to; valid once started.
+        self.generation = RaftGeneration()
+
+    # -- life -----------------------------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Opens the data folder, restores the state machine and begins.
+
+        Raises RaftStorageError if the data is damaged, missing, in use or somebody else's, and SwarmLocked.
+        """
+        self._calls.bind()
+        try:
+            storage = await asyncio.to_thread(
+                open_storage,
+                self._config,
+                self._initial_members,
+                self._disk,
+                self._metrics.journal_bytes.inc,
+                self._keys,
+            )
+        except StorageFullError as exc:
+            raise Unavailable(f"no space left for the raft log in {self._config.data_dir}: {exc}") from exc
+        self.generation = storage.generation
+        try:
+            if storage.journal.cut_bytes:
+                log.warning(
+                    "truncated an incomplete write at the end of the journal", bytes=storage.journal.cut_bytes
+                )
+            start = SnapshotInfo(GENESIS_INDEX, GENESIS_TERM, storage.journal.config_at(GENESIS_INDEX))
+            if storage.restored is not None:
+                start, data = storage.restored
+                self._machine.restore(data, start.index)
+                storage.restored = None
+            self._core = RaftCore(self._config, storage, self._sender, self._emit, self._monotonic)
+        except BaseException:
+            storage.close()
+            raise
+        self._storage = storage
+        self._replay_until_index = storage.journal.last_index
+        self._applier = Applier(
+            self._config,
+            self._machine,
+            storage.snapshots,
+            start,
+            self._snapshot_saved,
+            self._failed,
+            self._monotonic,
+            self._pace,
+        )
+        for callback in self._callbacks:
+            self._applier.on_leadership(callback)
+        self._metrics.update(self._core.status)
+        self._driver.start(self._work(self._core))
+        self._watch_disk(self._core)
+
+    async def stop(self) -> None:
+        """Stops and closes the files. Callers still waiting get an error."""
+        self._stopping = True
+        if self._disk_watchdog is not None:
+            self._disk_watchdog.cancel()
+        self._driver.wake()
+        await self._driver.stopped()
+        # One more turn of the loop, so that the last effects reach the applier and nobody is left waiting.
+        await asyncio.sleep(0)
+        if self._applier is not None:
+            await self._applier.stop()
+        if self._storage is not None:
+            self._storage.close()
+            self._storage = None
+
+    async def protect(self, unlock_key: bytes, as_of: int) -> None:
+        """Has this node's data opened by this unlock key from now on; empty: by one that lies beside it.
+
+        ``as_of`` is the version of the settings that ask for this.
+        """
+        is_new = await asyncio.to_thread(self._keys.protect, unlock_key, as_of)
+        if (is_new or self._keys.has_old) and self._applier is not None:
+            # It is written with the new data key, and the journal after it.
+            self._applier.want_snapshot()
+
+    def _work(self, core: RaftCore) -> Iterator[Next]:
+        """The node's work, for a driver: yields what comes next before doing it."""
+        try:
+            while not self._stopping:
+                yield Pause(core.idle_for(), until_woken=True)
+                yield TakeStep(core.step_is_long)
+                core.step()
+                yield from self._finish(core)
+        except Exception as exc:  # noqa: BLE001 - handed on
+            self._broke(exc)
+        try:
+            core.abandon()
+        except Exception as exc:  # noqa: BLE001 - handed on
+            self._broke(exc)
+
+    def _broke(self, exc: Exception) -> None:
+        log.error("raft stopped", reason=str(exc), exc_info=exc)
+        self.failure = exc
+        self._calls.soon(self._failed, exc)
+
+    def _finish(self, core: RaftCore) -> Iterator[Next]:
+        while True:
+            yield FinishStep(core.finish_writes)
+            try:
+                core.finish()
+            except StorageFullError as exc:
+                # Nothing was sent; the others elect a new leader if this one led.
+                self._metrics.storage_full.set(1)
+                no_space = (
+                    f"no space left on this manager for the raft log in {self._config.data_dir}: "
+                    "free up space, and it resumes automatically"
+                )
+                if self.trouble != no_space:
+                    log.error("no space for the raft log; waiting", folder=self._config.data_dir, reason=str(exc))
+                    self._lead_nobody(core, no_space)
+                if self._stopping:
+                    return
+                yield Pause(_FULL_RETRY_S)
+                continue
+            if core.sync_s is not None:
+                self._metrics.fsync_seconds.observe(core.sync_s)
+            self._metrics.storage_full.set(0)
+            if self.trouble:
+                log.info("the raft log can be written again", folder=self._config.data_dir)
+                self.trouble = ""
+            self._metrics.update(core.status)
+            # A leader may have replaced the end of the log by fewer entries.
+            self._replay_until_index = min(self._replay_until_index, core.status.last_index)
+            if core.status.leader is not self._leader_told:
+                self._leader_told = core.status.leader
+                self._calls.soon(self._on_leader)
+            return
+
+    def _watch_disk(self, core: RaftCore) -> None:
+        """Gives up the leadership while the disk hangs, because such a leader does not hear of a newer one.
+
+        It takes two calls without a step in between: after a pause of this whole process, one proves nothing.
+        """
+        before, last = self._steps_seen
+        if core.steps == before and self.is_leader and len(self.members) > 1:
+            log.error(
+                "the disk is not responding; stepping down as leader until it does", folder=self._config.data_dir
+            )
+            self._lead_nobody(
+                core, f"the disk of this manager hangs, with the raft log in {self._config.data_dir}"
+            )
+        self._steps_seen = last, core.steps
+        self._disk_watchdog = asyncio.get_running_loop().call_later(
+            self._config.quorum_timeout_s / 2, self._watch_disk, core
+        )
+
+    def _lead_nobody(self, core: RaftCore, trouble: str) -> None:
+        self.trouble = trouble
+        core.withhold_leadership()
+        self._calls.soon(self._hurry)
+
+    def _hurry(self) -> None:
+        """Shortens the time limits of waiting callers, as the disk accepts nothing."""
+        soon = asyncio.get_running_loop().time() + _DISK_TIMEOUT_S
+        for limit in self._limits:
+            when = limit.when()
+            if when is None or when > soon:
+                limit.reschedule(soon)
+
+    def _emit(self, effects: list[fx.Effect]) -> None:
+        if effects:
+            self._calls.soon(self._take, effects)
+
+    def _take(self, effects: list[fx.Effect]) -> None:
+        if self._applier is not None:
+            self._applier.take(effects)
+
+    def _failed(self, exc: Exception) -> None:
+        if self.failure is None:
+            log.error("raft stopped", reason=str(exc))
+            self.failure = exc
+        self._stopping = True
+        self._driver.wake()
+        if self._on_failure is not None:
+            self._on_failure(exc)
+
+    def _snapshot_saved(self, snapshot: SnapshotInfo) -> None:
+        if self._core is not None:
+            self._core.trailing_entries = max(self._config.trailing_entries, self._pace().trailing_entries)
+            self._core.snapshot_saved(snapshot)
+            self._driver.wake()
+
+    # -- the network's side; any thread ----------------------------------------------------------------------
+
+    def deliver(self, from_node_id: str, payload: bytes) -> None:
+        """Takes a message of a peer whose certificate says ``from_node_id``."""
+        core = self._core
+        if core is not None and not self._stopping:
+            core.deliver(from_node_id, payload)
+            self._driver.wake()
+
+    def peer_connected(self, node_id: str) -> None:
+        """Notes that a new stream to that peer is open; messages sent before may be lost."""
+        core = self._core
+        if core is not None:
+            core.connected(node_id)
+            self._driver.wake()
+
+    def peer_ended(self, node_id: str) -> None:
+        """Notes that the process of that peer has ended."""
+        core = self._core
+        if core is not None:
+            core.ended(node_id)
+            self._driver.wake()
+
+    # -- callers on the loop ---------------------------------------------------------------------------------
+
+    async def propose(self, command: bytes, *, timeout_s: float = 10.0) -> bytes:
+        """Commits a command on a majority; returns what ``apply`` answered.
+
+        Raises NotLeader (nothing happened), Unavailable (nothing happened), OutcomeUnknown (it may be stored).
+        """
+        if len(command) > self._config.max_command_bytes:
+            raise InvalidArgument(
+                f"the change is {len(command)} bytes, at most {self._config.max_command_bytes} fit into one"
+            )
+        if self._outstanding >= self._config.max_outstanding:
+            raise Unavailable("too many changes are waiting to be stored; try again")
+        self._metrics.proposals.inc()
+        self._outstanding += 1
+        try:
+            return cast(bytes, await self._ask(Proposal(self._future(), command), timeout_s, "store a change"))
+        finally:
+            self._outstanding -= 1
+
+    async def read_barrier(self, *, timeout_s: float = 5.0) -> int:
+        """Returns once everything committed before the call is applied here; raises NotLeader elsewhere."""
+        waiter = Barrier(self._future())
+        try:
+            return cast(int, await self._ask(waiter, timeout_s, "confirm the leadership"))
+        except OutcomeUnknown as exc:
+            raise Unavailable("no majority of the managers confirmed the leadership in time") from exc
+
+    async def add_member(self, member: Member, timeout_s: float) -> tuple[Member, ...]:
+        """Makes a node a voting member once it has caught up with the log, or changes a member's address."""
+        return await self._change(member, True, timeout_s)
+
+    async def remove_member(self, node_id: str, timeout_s: float) -> tuple[Member, ...]:
+        """Removes a member. A leader asked to remove itself hands over first and answers NotLeader."""
+        if node_id == self._config.node_id and len(self.members) > 1 and self.is_leader:
+            await self.transfer_leadership(timeout_s)
+        return await self._change(Member(node_id, ""), False, timeout_s)
+
+    async def _change(self, member: Member, add: bool, timeout_s: float) -> tuple[Member, ...]:
+        deadline = self._monotonic() + timeout_s
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._changing.acquire()
+        except TimeoutError as exc:
+            raise Unavailable("another change of the managers is in progress; try again") from exc
+        try:
+            # Raft keeps the deadline itself and says what was in the way; the longer limit is for when it cannot.
+            wait_s = deadline - self._monotonic() + 0.5
+            waiter = MemberChange(self._future(), member, add, deadline)
+            return cast(tuple[Member, ...], await self._ask(waiter, wait_s, "change the managers"))
+        finally:
+            self._changing.release()
+
+    async def transfer_leadership(self, timeout_s: float) -> None:
+        """Hands the leadership to the member that is most up to date. Returns once this node does not lead."""
+        deadline = self._monotonic() + timeout_s
+        await self._ask(HandOver(self._future(), deadline), timeout_s + 0.5, "hand over the leadership")
+
+    def _future(self) -> "asyncio.Future[Any]":
+        return asyncio.get_running_loop().create_future()
+
+    async def _ask(self, waiter: Waiter, timeout_s: float, what: str) -> Any:
+        core = self._core
+        if core is None or self._stopping:
+            raise Unavailable(
+                f"this manager is stopping: {self.failure}" if self.failure else "this manager is stopping"
+            )
+        core.submit(waiter)
+        self._driver.wake()
+        try:
+            async with asyncio.timeout(min(timeout_s, _DISK_TIMEOUT_S) if self.trouble else timeout_s) as limit:
+                self._limits.add(limit)
+                try:
+                    return await waiter.future
+                finally:
+                    self._limits.discard(limit)
+        except TimeoutError as exc:
+            within = "" if self.trouble else f" within {timeout_s:g} s"
+            if waiter.claim():
+                raise Unavailable(f"could not {what}{within}: {self._reach()}") from exc
+            raise OutcomeUnknown(f"could not {what}{within}; it may still happen: {self._reach()}") from exc
+
+    def _reach(self) -> str:
+        if self.trouble:
+            return self.trouble
+        leader = self.leader
+        return "no leader" if leader is None else f"the leader is {leader.addr}"
+
+    # -- what anybody may read -------------------------------------------------------------------------------
+
+    @property
+    def _status(self) -> fx.Status:
+        return self._core.status if self._core is not None else fx.Status()
+
+    @property
+    def node_id(self) -> str:
+        """This node's id."""
+        return self._config.node_id
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether this node leads and its state holds everything committed before."""
+        return self._applier is not None and self._applier.leads_in is not None
+
+    @property
+    def term(self) -> int:
+        """The current term."""
+        return self._status.term
+
+    @property
+    def leader(self) -> Member | None:
+        """The leader, as far as this node knows."""
+        return self._status.leader
+
+    @property
+    def hears_leader(self) -> bool:
+        """Whether there is a leader now. A follower that is cut off goes on naming its last ``leader``."""
+        return self._core is not None and self._core.engine.hears_leader
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The newest membership in this node's log."""
+        return self._status.members
+
+    @property
+    def commit_index(self) -> int:
+        """The newest entry this node knows to be committed."""
+        return self._status.commit_index
+
+    @property
+    def applied_index(self) -> int:
+        """The newest entry the state machine has applied."""
+        return self._applier.applied_index if self._applier is not None else 0
+
+    @property
+    def has_replayed(self) -> bool:
+        """Whether the state is as new as before this node's start. It begins as that of the last snapshot, as only
+        a leader can tell which of the later entries are committed."""
+        return self.applied_index >= self._replay_until_index
+
+    def on_leader(self, callback: Callable[[], None]) -> None:
+        """Has ``callback()`` called on the loop when ``leader`` has become another, or none."""
+        self._on_leader = callback
+
+    def on_leadership(self, callback: Callable[[bool, int], None]) -> None:
+        """Has ``callback(leads, term)`` called on the loop: True once the state is current, False when it ends."""
+        self._callbacks.append(callback)
+        if self._applier is not None:
+            self._applier.on_leadership(callback)

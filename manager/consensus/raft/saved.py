@@ -1,0 +1,80 @@
+"""Reads or creates a node's log while no node runs on it, for backups and for restoring them."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from pyswarm.manager.consensus.raft.disk import Disk
+from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
+from pyswarm.manager.consensus.raft.generation import RaftGeneration
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.meta import load_meta
+from pyswarm.manager.consensus.raft.storage import open_storage
+from pyswarm.manager.consensus.raft.types import Member, RaftConfig, RaftStorageError
+from pyswarm.manager.consensus.raft.unlocking import UnlockKeys
+
+
+class SavedLog(NamedTuple):
+    """A log as it stands on disk. ``state`` is the state machine's at ``base``, None without a snapshot;
+    ``commands`` came after it."""
+
+    cluster_id: str
+    generation: RaftGeneration
+    base: int
+    state: bytes | None
+    commands: tuple[tuple[int, bytes], ...]
+    last_index: int
+    term: int
+
+
+def read_log(folder: Path, given: UnlockKeys | None = None) -> SavedLog:
+    """Reads a whole log, including entries that its node never knew to be committed: nobody else is left to ask.
+
+    ``given`` are the unlock keys that an operator gave. Raises RaftStorageError, and SwarmLocked.
+    """
+    disk = Disk()
+    meta = load_meta(folder, disk)
+    if meta is None:
+        raise RaftStorageError(f"{folder} holds no raft data")
+    config = RaftConfig(str(folder), meta.node_id, "", cluster_id=meta.cluster_id)
+    storage = open_storage(config, None, disk, keys=Keyring(folder, disk, given))
+    try:
+        base, state = (storage.restored[0].index, storage.restored[1]) if storage.restored else (0, None)
+        entries = storage.journal[:]
+        return SavedLog(
+            cluster_id=meta.cluster_id,
+            generation=storage.generation,
+            base=base,
+            state=state,
+            commands=tuple(
+                (at, command[1:]) for command, at, _ in entries if at > base and command[:1] == REGULAR
+            ),
+            last_index=storage.journal.last_index,
+            term=max(storage.journal.last_term, storage.journal.getCurrentTerm()),
+        )
+    finally:
+        storage.close()
+
+
+def found_log(
+    folder: Path,
+    me: Member,
+    cluster_id: str,
+    generation: RaftGeneration,
+    at: SnapshotInfo,
+    state: bytes,
+    keys: Keyring,
+) -> None:
+    """Sets up the data folder of a node that begins with the state of ``at``, as the only member.
+
+    Raises RaftStorageError, and OSError for a disk that is full.
+    """
+    config = RaftConfig(str(folder), me.node_id, me.addr, cluster_id=cluster_id, generation=generation)
+    storage = open_storage(config, (me,), Disk(), keys=keys)
+    try:
+        storage.snapshots.save(msgspec.structs.replace(at, members=(me,)), state)
+        storage.journal.setCurrentTerm(at.term, None)
+        storage.journal.sync()
+    finally:
+        storage.close()

@@ -1,0 +1,181 @@
+"""Opens everything a node keeps on disk, in the one order that is safe after any crash."""
+
+import random
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from pyswarm.common.ids import ID_LENGTH, base36
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.manager.consensus.raft.disk import DirectoryLock, Disk
+from pyswarm.manager.consensus.raft.entries import SnapshotInfo, encode_members
+from pyswarm.manager.consensus.raft.generation import ForcedMembership, RaftGeneration
+from pyswarm.manager.consensus.raft.journal import RaftJournal
+from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.raft.meta import HardState, Meta, load_meta, save_meta
+from pyswarm.manager.consensus.raft.records import SEGMENT_HEADER_BYTES
+from pyswarm.manager.consensus.raft.snapshots import SnapshotStore
+from pyswarm.manager.consensus.raft.types import Member, RaftConfig, RaftStorageError
+from pyswarm.manager.consensus.raft.witness import REFUSAL, VotingEligibility, Witness
+
+log = get_logger("raft")
+
+
+class Storage:
+    """The opened data folder. ``restored`` is the snapshot the state machine starts from, if there is one."""
+
+    def __init__(
+        self,
+        lock: DirectoryLock,
+        keys: Keyring,
+        journal: RaftJournal,
+        snapshots: SnapshotStore,
+        witness: Witness,
+        standing: VotingEligibility,
+        restored: tuple[SnapshotInfo, bytes] | None,
+        generation: RaftGeneration,
+    ) -> None:
+        self._lock = lock
+        self.generation = generation
+        self.keys = keys
+        self.journal = journal
+        self.snapshots = snapshots
+        self.witness = witness
+        self.standing = standing
+        self.restored = restored
+
+    def forget_old_keys(self) -> None:
+        """Removes the data keys that no file needs any more, if there are any."""
+        if self.keys.has_old and self.journal.key_ids | self.snapshots.key_ids <= {self.keys.newest_id}:
+            self.keys.forget_old()
+
+    def close(self) -> None:
+        """Closes all files, then lets another process in."""
+        self.witness.close()
+        self.snapshots.drop_incoming()
+        self.journal.close()
+        self._lock.release()
+
+
+def open_storage(
+    config: RaftConfig,
+    initial_members: tuple[Member, ...] | None,
+    disk: Disk,
+    on_sync: Callable[[int], None] = lambda _size: None,
+    keys: Keyring | None = None,
+) -> Storage:
+    """Opens the data folder, or sets it up when ``initial_members`` are given and there is none yet.
+
+    Raises RaftStorageError, SwarmLocked, and StorageFullError.
+    """
+    folder = Path(config.data_dir)
+    try:
+        disk.make_folder(folder)
+        lock = disk.lock(folder / "lock")
+    except OSError as exc:
+        raise RaftStorageError(f"cannot use the data directory {folder}: {exc.strerror}") from exc
+    try:
+        keys = keys or Keyring(folder, disk)
+        keys.load()
+        return _open(config, folder, initial_members, disk, lock, keys, on_sync)
+    except OSError as exc:
+        lock.release()
+        raise RaftStorageError(f"cannot read {exc.filename or folder}: {exc.strerror}") from exc
+    except BaseException:
+        lock.release()
+        raise
+
+
+def _open(
+    config: RaftConfig,
+    folder: Path,
+    initial_members: tuple[Member, ...] | None,
+    disk: Disk,
+    lock: DirectoryLock,
+    keys: Keyring,
+    on_sync: Callable[[int], None],
+) -> Storage:
+    hard_state = HardState(folder, disk)
+    journal = RaftJournal(folder, hard_state, disk, keys, segment_bytes=config.segment_bytes, on_sync=on_sync)
+    snapshots = SnapshotStore(folder, disk, keys)
+    witness = Witness(folder, disk)
+    meta = load_meta(folder, disk)
+    if meta is None:
+        if initial_members is None:
+            raise RaftStorageError(f"{folder} holds no raft data; initialise or join a swarm first")
+        _clear_unfinished(folder, disk)
+        hard_state.create()
+        journal.create(initial_members)
+        # ``random``, because this is no secret and a simulation chooses all random numbers.
+        folder_id = base36(random.getrandbits(128), ID_LENGTH)
+        meta = Meta(config.node_id, config.cluster_id, initial_members, folder_id, config.generation)
+        save_meta(folder, meta, disk)
+        standing = VotingEligibility(folder, meta.folder_id, disk, fresh=True)
+        return Storage(lock, keys, journal, snapshots, witness, standing, None, meta.generation)
+    if meta.node_id != config.node_id:
+        raise RaftStorageError(f"{folder} belongs to node {meta.node_id}, not to {config.node_id}")
+    if config.cluster_id and meta.cluster_id and meta.cluster_id != config.cluster_id:
+        raise RaftStorageError(f"{folder} belongs to cluster {meta.cluster_id}, not to {config.cluster_id}")
+    # A process that was killed may have renamed files without making that durable; from here on it is relied on.
+    disk.sync_dir(folder)
+    if disk.exists(folder / REFUSAL):
+        raise RaftStorageError(disk.read(folder / REFUSAL).decode(errors="replace"))
+    hard_state.load()
+    restored = snapshots.load()
+    journal.load(meta.members, restored[0] if restored else None)
+    meta = rescue(config, meta, hard_state, journal, disk)
+    if keys.has_old:
+        # Loading has encrypted again what needed them.
+        keys.forget_old()
+    witness.load()
+    standing = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
+    return Storage(lock, keys, journal, snapshots, witness, standing, restored, meta.generation)
+
+
+def _clear_unfinished(folder: Path, disk: Disk) -> None:
+    """Removes what a crash during the setup left without a meta file. Refuses if there are any entries."""
+    files = RaftJournal.segment_files(folder, disk)
+    snapshots = [path for path in disk.files(folder) if path.suffix == ".snap"]
+    if snapshots or any(disk.size(path) > SEGMENT_HEADER_BYTES for _, path in files):
+        raise RaftStorageError(
+            f"{folder}/meta is missing beside raft data: restore it from a backup, or empty the directory"
+        )
+    for _, path in files:
+        disk.unlink(path)
+
+
+def rescue(config: RaftConfig, meta: Meta, hard_state: HardState, journal: RaftJournal, disk: Disk) -> Meta:
+    """``--force-new-cluster`` on disk: this node becomes the only member of a new generation of its Raft group.
+
+    Carries out the rescue that ``config`` asks for, or finishes an interrupted one; returns the present meta
+    file.
+
+    Asking for the same rescue again changes nothing.
+
+    The moment of the rescue is the replacement of the meta file, in one step: before it the directory is the
+    old group's, after it the new one's, whatever else was written. The membership entry which the meta file
+    announces is appended after that, by this start of the node or, had it been interrupted, by the next.
+
+    All entries of the local log are kept and count as committed, also those of which this node never heard
+    whether a majority had them: an acknowledged change that this node has must not be lost, and nobody else is
+    left to ask.
+    """
+    if config.force_new_cluster and meta.generation.id != config.force_new_cluster:
+        meta = msgspec.structs.replace(
+            meta,
+            generation=RaftGeneration(meta.generation.number + 1, config.force_new_cluster),
+            forced=ForcedMembership(journal.last_index + 1, max(hard_state.term, journal.last_term) + 1),
+        )
+        save_meta(journal.folder, meta, disk)
+        log.warning(
+            "this manager is the only one of its swarm from now on",
+            generation=str(meta.generation),
+        )
+    forced = meta.forced
+    if forced is not None and journal.last_index < forced.index:
+        # A term of its own: entries of the old group with this index never pass for this one.
+        hard_state.set(max(forced.term, hard_state.term), config.node_id)
+        journal.add(encode_members((Member(config.node_id, config.addr),)), forced.index, forced.term)
+        journal.sync()
+    return meta

@@ -1,0 +1,77 @@
+"""The invariants of services' domains, and the lookups that they share with the allocator. Pure."""
+
+from collections.abc import Iterable, Iterator
+
+from pyswarm.common.domains.labels import PROXY_PORTS
+from pyswarm.common.types import Domain, PortConfig, Service
+from pyswarm.manager.consensus.state.entry import Outcome
+from pyswarm.manager.consensus.state.view import View
+
+
+def taken_domains(view: View, service: Service) -> Iterator[tuple[Domain, Service]]:
+    """The service's domains that another service has too, each with that one."""
+    wanted = frozenset(service.endpoint.domains)
+    for other in _others(view, service) if wanted else ():
+        yield from ((domain, other) for domain in other.endpoint.domains if domain in wanted)
+
+
+def sharing_names(view: View, service_id: str, names: Iterable[str]) -> Iterator[tuple[str, Service]]:
+    """The other services that have one of these names, with whichever path."""
+    wanted = frozenset(names)
+    for other in view.services.values() if wanted else ():
+        if other.id != service_id:
+            yield from ((domain.name, other) for domain in other.endpoint.domains if domain.name in wanted)
+
+
+def proxy_ports(service: Service, mode: str) -> list[PortConfig]:
+    """The proxy's ports that a service publishes in this mode."""
+    return [
+        port
+        for port in service.endpoint.ports
+        if port.published_port in PROXY_PORTS and (port.protocol, port.publish_mode) == ("tcp", mode)
+    ]
+
+
+def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[PortConfig, Service, Service]]:
+    """Each of the proxy's ports that is published in this mode, with the service that publishes it and one that
+    has a domain. At least one of the two is ``service``, of which ``view`` may hold an older state."""
+    own = proxy_ports(service, mode)
+    if not own and not service.endpoint.domains:
+        return
+    for other in (service, *_others(view, service)):
+        if other.endpoint.domains:
+            yield from ((port, service, other) for port in own)
+        if service.endpoint.domains and other.endpoint.ports and other is not service:
+            yield from ((port, other, service) for port in proxy_ports(other, mode))
+
+
+def domain_clash(view: View, service: Service) -> Outcome | None:
+    """Says why a service cannot be stored with its domains; None when it can.
+
+    At the same moment another service got the domain or a port of the proxy, or the secret was removed.
+    """
+    for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
+        if secret_id and secret_id not in view.secrets:
+            return Outcome("conflict", message=f"secret {secret_id} is gone")
+    for domain, other in taken_domains(view, service):
+        return Outcome("conflict", message=f"domain {domain} is taken by service {other.id}")
+    for port, publisher, _ in port_conflicts(view, service, "ingress"):
+        return Outcome(
+            "conflict", message=f"the proxy's port {port.published_port} is published by service {publisher.id}"
+        )
+    return None
+
+
+def certificate_problems(view: View) -> Iterator[str]:
+    """Yields a sentence for each invariant of the domains' certificates that does not hold."""
+    for record in view.domain_certificates.values():
+        if record.id != record.name:
+            yield f"the certificate of {record.name} has the id {record.id}"
+        if record.is_used and record.served is None:
+            yield f"{record.name} is in use, but has no certificate to serve"
+        if not record.is_used and record.own is not None:
+            yield f"{record.name} is unused, but keeps the key of a user's certificate"
+
+
+def _others(view: View, service: Service) -> list[Service]:
+    return [other for other in view.services.values() if other.id != service.id]

@@ -1,0 +1,234 @@
+"""What must hold in every state: checked for each new object at apply, and for all objects by tests. Pure."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from functools import lru_cache
+from ipaddress import IPv4Network, ip_address, ip_interface
+
+from pyswarm.common.docker.secret_versions import file_of, version_id
+from pyswarm.common.docker.secrets_configs import key_of
+from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.manager.consensus.state.domains import certificate_problems, domain_clash
+from pyswarm.manager.consensus.state.entry import Outcome, Stored, kind_of
+from pyswarm.manager.consensus.state.mesh import mesh_index_clash, mesh_problems, port_clash
+from pyswarm.manager.consensus.state.naming import has_unique_name, name_of, taken_message
+from pyswarm.manager.consensus.state.references import (
+    certificate_users,
+    file_object,
+    file_versions,
+    missing_files,
+    users_of,
+    users_of_version,
+)
+from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, virtual_addresses
+from pyswarm.manager.consensus.state.view import LiveView, View
+
+
+def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
+    """Says why ``obj`` cannot be stored beside the others; None when it can.
+
+    A taken name is the caller's error. If two proposers chose the same address, subnet, VNI, port or domain at
+    the same moment, neither made an error: the second gets a conflict, and chooses again.
+    """
+    if has_unique_name(obj) and any(
+        holder.id != obj.id for holder in view.tables[kind_of(obj)].named(name_of(obj))
+    ):
+        return Outcome("error", code="already_exists", message=taken_message(obj))
+    if isinstance(obj, Task):
+        return _address_clash(view, obj.id, held_addresses(obj))
+    if isinstance(obj, Service):
+        return _service_clash(view, obj)
+    if isinstance(obj, Network):
+        current = view.networks.get(obj.id)
+        if current is None or (current.subnet, current.vni) != (obj.subnet, obj.vni):
+            return _network_clash(view, obj)
+    elif isinstance(obj, Node):
+        return mesh_index_clash(view, obj)
+    elif isinstance(obj, Volume) and obj.node_id not in view.nodes and obj.removed_node is None:
+        return Outcome("conflict", message=f"node {obj.node_id} of volume {obj.spec.name} is gone")
+    elif isinstance(obj, (Secret, Config)):
+        return _version_clash(view, obj)
+    return None
+
+
+def _version_clash(view: LiveView, file: Secret | Config) -> Outcome | None:
+    """A later version needs its secret or config, and the first one is kept while a service has it."""
+    if file.number > 1 and file_object(view, key_of(file)[0], file_of(file.id)) is None:
+        return Outcome("conflict", message=f"{kind_of(file)} {file_of(file.id)} is gone")
+    if not file.number:
+        return _in_use(file, users_of_version(view, file))
+    return None
+
+
+def _in_use(file: Secret | Config, users: Iterable[Service]) -> Outcome | None:
+    for service in users:
+        return Outcome("conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}")
+    return None
+
+
+def _service_clash(view: LiveView, service: Service) -> Outcome | None:
+    for use in missing_files(view, service.spec):
+        return Outcome("conflict", message=f"{use.kind} {use.id} is gone")
+    before = view.services.get(service.id)
+    if before is not None and before.endpoint == service.endpoint:
+        return None
+    taken = _address_clash(view, service.id, virtual_addresses(service)) or port_clash(view, service)
+    return taken or domain_clash(view, service)
+
+
+def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
+    """Says why ``obj`` cannot be removed; None when it can.
+
+    A service that began to use it at the same moment wins, and volumes are removed or marked before their node.
+    """
+    if isinstance(obj, (Secret, Config)):
+        if obj.number > 1:
+            return _in_use(obj, users_of_version(view, obj))
+        if any(version.number > 1 for version in file_versions(view, key_of(obj)[0], obj.id)):
+            return Outcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
+        return _in_use(obj, [*users_of(view, obj), *certificate_users(view, obj)])
+    if isinstance(obj, Node):
+        for volume in view.volumes.values():
+            if volume.node_id == obj.id and volume.removed_node is None:
+                return Outcome("conflict", message=f"node {obj.id} has volume {volume.spec.name}")
+    return None
+
+
+def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey]) -> Outcome | None:
+    for network_id, addr in wanted:
+        for holder in (view.tasks.by_address(network_id, addr), view.services.by_vip(network_id, addr)):
+            if holder is not None and holder.id != object_id:
+                kind = "task" if isinstance(holder, Task) else "service"
+                return Outcome("conflict", message=f"address {addr} is held by {kind} {holder.id}")
+    return None
+
+
+def _network_clash(view: View, network: Network) -> Outcome | None:
+    subnet = _subnet(network)
+    for other in view.networks.values():
+        if other.id == network.id:
+            continue
+        if network.vni and other.vni == network.vni:
+            return Outcome("conflict", message=f"VNI {network.vni} is taken by network {other.spec.name}")
+        other_subnet = _subnet(other)
+        if subnet is not None and other_subnet is not None and subnet.overlaps(other_subnet):
+            return Outcome("conflict", message=f"subnet {subnet} overlaps that of network {other.spec.name}")
+    return None
+
+
+def _subnet(network: Network) -> IPv4Network | None:
+    return network_of(network.subnet) if network.subnet else None
+
+
+@lru_cache(maxsize=16_384)
+def network_of(text: str) -> IPv4Network:
+    """Parses a stored subnet, each only once: every new network is compared with all others."""
+    return IPv4Network(text)
+
+
+def problems_of(view: LiveView) -> Iterator[str]:
+    """Yields a sentence for each invariant that does not hold."""
+    for table in view.tables.values():
+        yield from table.problems()
+        for obj in table.values():
+            if not 0 < obj.version.index <= view.index:
+                yield f"{table.kind} {obj.id} has version {obj.version.index} at index {view.index}"
+            if has_unique_name(obj) and len(table.named(name_of(obj))) > 1:
+                yield f"{table.kind} name {name_of(obj)} is not unique"
+    if len(view.clusters) > 1:
+        yield f"there are {len(view.clusters)} cluster objects"
+    for network in view.networks.values():
+        clash = _network_clash(view, network)
+        if clash is not None:
+            yield f"network {network.spec.name}: {clash.message}"
+    for service in view.services.values():
+        for use in missing_files(view, service.spec):
+            yield f"service {service.spec.name} names {use.kind} {use.id}, which is not there"
+        if (clash := domain_clash(view, service)) is not None:
+            yield f"service {service.spec.name}: {clash.message}"
+    yield from _version_problems(view)
+    yield from certificate_problems(view)
+    yield from mesh_problems(view)
+    yield from _address_problems(view)
+    yield from _mode_problems(view)
+    yield from _volume_problems(view)
+
+
+def _version_problems(view: LiveView) -> Iterator[str]:
+    files: list[Secret | Config] = [*view.secrets.values(), *view.configs.values()]
+    for file in files:
+        kind = key_of(file)[0]
+        if file.id != version_id(file_of(file.id), max(file.number, 1)):
+            yield f"{kind} {file.id} is called version {file.number}"
+        if file_object(view, kind, file_of(file.id)) is None:
+            yield f"{kind} {file.id} is a version of one that is not there"
+        if not file_versions(view, kind, file_of(file.id)):
+            yield f"{kind} {file.id} has no content"
+
+
+def _mode_problems(view: LiveView) -> Iterator[str]:
+    """Checks that a global service has at most two tasks on a node, while one replaces the other, and that no task
+    belongs to a run of a job that is still to come."""
+    on_node: Counter[tuple[str, str]] = Counter()
+    for task in view.tasks.values():
+        if not task.slot and task.node_id and task.is_wanted and not task.status.state.ended:
+            on_node[task.service_id, task.node_id] += 1
+        service = view.services.get(task.service_id)
+        if task.job_iteration is None or service is None:
+            continue
+        run = service.job_status.job_iteration.index if service.job_status is not None else 0
+        if task.job_iteration > run:
+            yield f"task {task.id} belongs to run {task.job_iteration} of job {service.spec.name}, which has {run}"
+    for (service_id, node_id), count in on_node.items():
+        if service_id and count > 2:
+            yield f"service {service_id} has {count} tasks on node {node_id}"
+
+
+def _address_problems(view: LiveView) -> Iterator[str]:
+    holders: dict[tuple[str, str], str] = {}
+    for task in view.tasks.values():
+        state = task.status.state
+        if not task.node_id and TaskState.ASSIGNED.rank <= state.rank <= TaskState.RUNNING.rank:
+            yield f"task {task.id} is {state.value} on no node"
+        for key in held_addresses(task):
+            network_id, addr = key
+            if key in holders:
+                yield f"address {addr} is held by {holders[key]} and task {task.id}"
+            holders[key] = f"task {task.id}"
+            yield from _holder_problems(view, network_id, addr, f"task {task.id}")
+    for service in view.services.values():
+        for key in virtual_addresses(service):
+            if key in holders:
+                yield f"address {key[1]} is held by {holders[key]} and service {service.id}"
+            holders[key] = f"service {service.id}"
+            yield from _holder_problems(view, *key, f"service {service.id}")
+
+
+def _volume_problems(view: View) -> Iterator[str]:
+    held: dict[tuple[str, int, str], str] = {}
+    found: set[tuple[str, str]] = set()
+    for volume in view.volumes.values():
+        name = volume.spec.name
+        if volume.node_id not in view.nodes and volume.removed_node is None:
+            yield f"volume {name} is on node {volume.node_id}, which is not there"
+        if volume.removed_node is not None and volume.node_id in view.nodes:
+            yield f"volume {name} is kept for the removed node {volume.node_id} without a reason"
+        if (volume.node_id, name) in found:
+            yield f"node {volume.node_id} has volume {name} twice"
+        found.add((volume.node_id, name))
+        for claim in volume.claims:
+            slot_key = (claim.service_id, claim.slot, name)
+            if claim.service_id and claim.slot and slot_key in held:
+                yield f"slot {claim.slot} of service {claim.service_id} has volume {name} on two nodes"
+            held[slot_key] = volume.node_id
+
+
+def _holder_problems(view: LiveView, network_id: str, addr: str, holder: str) -> Iterator[str]:
+    network = view.networks.get(network_id)
+    if network is None:
+        return
+    host = ip_interface(addr).ip
+    if network.subnet and host not in network_of(network.subnet):
+        yield f"address {addr} of {holder} is outside network {network.spec.name}"
+    if network.gateway and host == ip_address(network.gateway):
+        yield f"address {addr} of {holder} is the gateway of network {network.spec.name}"

@@ -1,0 +1,179 @@
+"""The replicated state machine: applies entries, writes and reads snapshots, checks itself.
+
+``apply`` raises nothing but NewerRelease. Any other exception would stop all managers at the same entry, and again
+at each start. A manager that is too old for an entry would apply it otherwise than the others, and has to stop.
+"""
+
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Iterator
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.types import Task, Version
+from pyswarm.manager.consensus.state import entry as fmt
+from pyswarm.manager.consensus.state.entry import ObjectChange, Outcome, TransactionRecord
+from pyswarm.manager.consensus.state.event import Event
+from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
+from pyswarm.manager.consensus.state.notes import Notes
+from pyswarm.manager.consensus.state.sharing import SharedParts
+from pyswarm.manager.consensus.state.view import LiveView
+
+#: How many answered request ids are remembered. A proposer gives up long before so many others were answered.
+DEDUPE_WINDOW = 4096
+
+
+class CorruptStateError(PyswarmError):
+    """A snapshot cannot be read. The manager must not go on with half a state."""
+
+    code = "state_damaged"
+
+
+class _EntryRefused(Exception):
+    def __init__(self, outcome: Outcome) -> None:
+        self.outcome = outcome
+
+
+class Machine:
+    """The state, and the outcomes of the last requests. Both depend on the log entries alone."""
+
+    def __init__(self) -> None:
+        self.view = LiveView()
+        #: The newest format of what was restored and applied: a manager that receives this log has to read it.
+        self.read = 1
+        #: Who changed what, encoded by ``manager.access.audit``; the oldest first.
+        self.notes = Notes()
+        self._recent: OrderedDict[str, Outcome] = OrderedDict()
+        self._shared = SharedParts()
+
+    def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
+        """Applies one entry; returns the encoded outcomes and what changed. Changes nothing if it raises."""
+        try:
+            records, schema = fmt.decode_entry(command), fmt.schema_of(command)
+        except (*UNREADABLE_DATA, IndexError) as exc:
+            self.view.applied = index
+            return fmt.encode_outcomes((_internal(f"log entry {index} cannot be read: {exc}"),)), ()
+        self.view.applied = index
+        self.read = max(self.read, schema)
+        events: list[Event] = []
+        version = Version(index=index)
+        outcomes = [self._apply_record(version, record, events) for record in records]
+        return fmt.encode_outcomes(outcomes), tuple(events)
+
+    def _apply_record(self, version: Version, record: TransactionRecord, events: list[Event]) -> Outcome:
+        index = version.index
+        known = self._recent.get(record.request_id)
+        if known is not None:
+            return known
+        done: list[Event] = []
+        try:
+            for change in record.changes:
+                done.append(self._perform(version, change))
+        except _EntryRefused as refusal:
+            self._undo(done)
+            outcome = refusal.outcome
+        except Exception as exc:  # noqa: BLE001 - nothing may escape: see the module's docstring
+            self._undo(done)
+            outcome = _internal(f"log entry {index} cannot be applied: {type(exc).__name__}: {exc}")
+        else:
+            events.extend(done)
+            self.notes.extend(map(bytes, record.notes))
+            outcome = Outcome("ok", index)
+        self._recent[record.request_id] = outcome
+        if len(self._recent) > DEDUPE_WINDOW:
+            self._recent.popitem(last=False)
+        return outcome
+
+    def _perform(self, version: Version, change: ObjectChange) -> Event:
+        index = version.index
+        table = self.view.tables[change.kind]
+        old = table.get(change.id)
+        if (0 if old is None else old.version.index) != change.replaces or (
+            old is not None and change.op == "create"
+        ):
+            raise _EntryRefused(Outcome("conflict", index, message=f"{change.kind} {change.id} changed meanwhile"))
+        if change.op == "delete":
+            refusal = None if old is None else removal_clash_of(self.view, old)
+            if refusal is not None:
+                raise _EntryRefused(refusal)
+            table.remove(change.id)
+            return Event("remove", old, None)
+        obj = fmt.decode_object(change.kind, change.obj)
+        if isinstance(obj, Task):
+            obj = self._shared.task(obj, old, self.view, version)
+        else:
+            obj = msgspec.structs.replace(obj, version=version)
+        clash = clash_of(self.view, obj)
+        if clash is not None:
+            raise _EntryRefused(clash)
+        table.put(obj)
+        return Event("create" if old is None else "update", old, obj)
+
+    def _undo(self, done: list[Event]) -> None:
+        for event in reversed(done):
+            if event.old is not None:
+                self.view.tables[fmt.kind_of(event.old)].put(event.old)
+            elif event.new is not None:
+                self.view.tables[fmt.kind_of(event.new)].remove(event.new.id)
+
+    def snapshot(self) -> Callable[[], bytes]:
+        """Captures the present state; the returned function serialises it, on any thread."""
+        index = self.view.applied
+        tables = {
+            kind: table.copy() for kind, table in self.view.tables.items() if table or kind in fmt.FIRST_KINDS
+        }
+        recent, schema, notes = list(self._recent.items()), self.view.format, tuple(self.notes)
+
+        def serialise() -> bytes:
+            return b"".join(_yielding(fmt.snapshot_pieces(index, tables, recent, schema, notes)))
+
+        return serialise
+
+    def restore(self, data: bytes, index: int) -> None:
+        """Replaces the whole state. If it raises CorruptStateError or NewerRelease, the state stays as it was."""
+        view = LiveView()
+        try:
+            body = fmt.decode_snapshot(data)
+            version = Version()
+            # The tasks come last, because they share parts of their services and nodes.
+            for kind, raws in body.objects.items():
+                table = view.tables[kind]
+                for raw in raws:
+                    obj = fmt.decode_object(kind, raw)
+                    if isinstance(obj, Task):
+                        if obj.version != version:
+                            version = obj.version
+                        obj = self._shared.task(obj, None, view, version)
+                    table.put(obj)
+        except (*UNREADABLE_DATA, KeyError) as exc:
+            raise CorruptStateError(f"the snapshot at index {index} cannot be read: {exc}") from exc
+        view.applied = index
+        self.read = max(self.read, fmt.schema_of(data))
+        self.view = view
+        self._recent = OrderedDict(body.recent)
+        self.notes = Notes(map(bytes, body.notes))
+
+    def validate(self) -> None:
+        """Raises AssertionError naming every invariant that does not hold."""
+        problems = list(problems_of(self.view))
+        if len(self._recent) > DEDUPE_WINDOW:
+            problems.append(f"{len(self._recent)} request ids are remembered")
+        if problems:
+            raise AssertionError("; ".join(problems))
+
+
+def _yielding(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields ``pieces`` and lets other threads run after each.
+
+    Otherwise a loop that wakes up would wait for the interpreter's whole switch interval, each time. No call into
+    C lasts longer than one piece.
+    """
+    for piece in pieces:
+        yield piece
+        time.sleep(0)
+
+
+def _internal(message: str) -> Outcome:
+    return Outcome("error", code="internal", message=message)

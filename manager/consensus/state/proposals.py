@@ -1,0 +1,101 @@
+"""Batches small transactions into log entries: while one proposal is in flight, the next one fills."""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from pyswarm.common.errors import OutcomeUnknown, PyswarmError, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.manager.consensus.state.entry import Outcome, decode_outcomes, encode_entry
+
+#: An entry takes no more transactions above this size. One larger record still travels alone.
+MAX_ENTRY_BYTES = 256_000
+MAX_QUEUED = 10_000
+
+Propose = Callable[[bytes], Awaitable[bytes]]
+
+
+class _QueuedRecord(NamedTuple):
+    record: bytes
+    schema: int
+    future: asyncio.Future[Outcome]
+
+
+class ProposalQueue:
+    """Sends records to Raft, one proposal at a time, and gives each record its own outcome."""
+
+    def __init__(self) -> None:
+        self._propose: Propose | None = None
+        self._queue: deque[_QueuedRecord] = deque()
+        self._owner = TaskGroupOwner("store")
+        self._draining = False
+
+    def bind(self, propose: Propose) -> None:
+        """Sets how entries are proposed."""
+        self._propose = propose
+
+    async def submit(self, record: bytes, schema: int = 1) -> Outcome:
+        """Proposes ``record``, which has the format ``schema``. Raises what the proposal raises."""
+        if self._propose is None:
+            raise Unavailable("the manager is still starting")
+        if len(self._queue) >= MAX_QUEUED:
+            raise Unavailable(f"the manager is overloaded: {len(self._queue)} changes are waiting")
+        future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        self._queue.append(_QueuedRecord(record, schema, future))
+        if not self._draining:
+            self._draining = True
+            self._owner.spawn(self._drain(self._propose), "proposals")
+        return await future
+
+    async def _drain(self, propose: Propose) -> None:
+        try:
+            while self._queue:
+                await self._send(propose, self._take())
+                # Lets transactions that met a conflict be built again, so that they are in the next entry already.
+                await asyncio.sleep(0)
+        finally:
+            self._draining = False
+
+    def _take(self) -> list[_QueuedRecord]:
+        taken: list[_QueuedRecord] = []
+        size = 0
+        while self._queue and (not taken or size + len(self._queue[0].record) <= MAX_ENTRY_BYTES):
+            first = self._queue.popleft()
+            if first.future.cancelled():
+                continue
+            taken.append(first)
+            size += len(first.record)
+        return taken
+
+    async def _send(self, propose: Propose, taken: list[_QueuedRecord]) -> None:
+        if not taken:
+            return
+        try:
+            entry = encode_entry([each.record for each in taken], max(each.schema for each in taken))
+            outcomes = decode_outcomes(await propose(entry))
+        except BaseException as exc:
+            failure = exc
+            if not isinstance(exc, Exception):
+                # Stopped while the proposal was on its way: it may be in the log by now.
+                failure = OutcomeUnknown("the manager is stopping; the change may be stored")
+            for each in taken:
+                if not each.future.done():
+                    each.future.set_exception(failure)
+            if isinstance(exc, PyswarmError):
+                return
+            raise
+        if len(outcomes) != len(taken):
+            # An entry that could not be read has one answer for all of its records.
+            outcomes = outcomes[:1] * len(taken)
+        for each, outcome in zip(taken, outcomes, strict=True):
+            if not each.future.done():
+                each.future.set_result(outcome)
+
+    async def close(self) -> None:
+        """Stops proposing; whoever still waits gets an error."""
+        await self._owner.stop()
+        while self._queue:
+            future = self._queue.popleft().future
+            if not future.done():
+                future.set_exception(Unavailable("the manager is stopping"))

@@ -1,0 +1,72 @@
+"""Which services need which secrets and configs. Pure."""
+
+from pyswarm.common.docker.secret_versions import file_of, split_name
+from pyswarm.common.docker.secrets_configs import FileKey, FileKind, FileUse, file_keys, file_uses, key_of
+from pyswarm.common.types import Config, Secret, Service, ServiceSpec
+from pyswarm.manager.consensus.state.view import View
+
+
+def file_object(view: View, kind: FileKind, object_id: str) -> Secret | Config | None:
+    """Returns the secret or config, or the version of one, with exactly this id."""
+    return view.secrets.get(object_id) if kind == "secret" else view.configs.get(object_id)
+
+
+def file_content(view: View, kind: FileKind, version: str) -> Secret | Config | None:
+    """Returns the version of a secret or config with exactly this id, if it is kept."""
+    found = file_object(view, kind, version)
+    return found if found is not None and found.number else None
+
+
+def file_versions(view: View, kind: FileKind, file_id: str) -> list[Secret | Config]:
+    """Returns the versions of a secret or config that are kept, oldest first."""
+    return [*(view.secrets if kind == "secret" else view.configs).versions(file_id)]
+
+
+def missing_files(view: View, spec: ServiceSpec) -> list[FileUse]:
+    """Returns the secrets and configs that a service names and that do not exist, or not under that name."""
+    missing = []
+    for use in file_uses(spec.task_template.container_spec):
+        found = file_content(view, use.kind, use.id)
+        if found is None or not _has(found, use.name):
+            missing.append(use)
+    return missing
+
+
+def _has(file: Secret | Config, name: str) -> bool:
+    """Whether references with this name can mean this version."""
+    base, number = split_name(name)
+    return number in (0, file.number) and split_name(file.spec.name)[0] == base
+
+
+def users_of(view: View, obj: Secret | Config, *, previous: bool = False) -> list[Service]:
+    """Returns the services whose present spec names a secret or config, in whichever version; with ``previous``
+    also those whose previous spec does."""
+    wanted = key_of(obj)[0], file_of(obj.id)
+
+    def names(spec: ServiceSpec | None) -> bool:
+        return spec is not None and any((kind, file_of(version)) == wanted for kind, version in keys_in(spec))
+
+    return [s for s in view.services.values() if names(s.spec) or (previous and names(s.previous_spec))]
+
+
+def certificate_users(view: View, obj: Secret | Config) -> list[Service]:
+    """Returns the services whose domains have their certificate from a secret, in whichever version."""
+    wanted = file_of(obj.id)
+    return [s for s in view.services.values() if s.endpoint.domain_certificate == wanted]
+
+
+def protected_by(view: View, obj: Secret | Config) -> list[Service]:
+    """Returns the services whose domains have their passwords from a secret, in whichever version."""
+    wanted = file_of(obj.id)
+    return [s for s in view.services.values() if s.endpoint.domain_options.auth == wanted]
+
+
+def users_of_version(view: View, obj: Secret | Config) -> list[Service]:
+    """Returns the services whose present spec has the content of exactly this object."""
+    key = key_of(obj)
+    return [s for s in view.services.values() if key in keys_in(s.spec)]
+
+
+def keys_in(spec: ServiceSpec) -> frozenset[FileKey]:
+    """Returns the versions of secrets and configs that a spec has."""
+    return file_keys(spec.task_template.container_spec)

@@ -1,0 +1,56 @@
+"""Counts how many tasks of a service run and should run, as lists of services show it. Pure."""
+
+from collections import Counter
+
+from pyswarm.common.types import NodeState, Service, ServiceStatus, Task, TaskState
+from pyswarm.manager.consensus.state.view import View
+
+
+def status_of(view: View, service: Service) -> ServiceStatus:
+    """The numbers of a service's tasks. Only the present run of a job counts. A task that is told to end, is
+    unhealthy or went down with its node does not count as running."""
+    run = None if service.job_status is None else service.job_status.job_iteration.index
+    tasks = [task for task in view.tasks.by_service(service.id) if run is None or task.job_iteration == run]
+    states = Counter(task.status.state for task in tasks)
+    return ServiceStatus(
+        service_id=service.id,
+        running_tasks=sum(task.is_serving and is_on_live_node(view, task) for task in tasks),
+        desired_tasks=_desired(view, service, tasks),
+        completed_tasks=states[TaskState.COMPLETE] if service.spec.mode.is_job else 0,
+    )
+
+
+def is_on_live_node(view: View, task: Task) -> bool:
+    """Whether the containers of the task's node run, as far as the managers know."""
+    node = view.nodes.get(task.node_id)
+    return node is not None and (node.status.state is not NodeState.DOWN or node.runs_on)
+
+
+def _desired(view: View, service: Service, tasks: list[Task]) -> int:
+    if service.stopped is not None:
+        return 0
+    match service.spec.mode.kind:
+        case "replicated":
+            return service.spec.replicas
+        case "replicated-job":
+            return service.spec.max_concurrent
+        case "global":
+            return _on_each_node(view, tasks)
+        case _:
+            return _on_each_node(view, [task for task in tasks if task.status.state is not TaskState.COMPLETE])
+
+
+def _on_each_node(view: View, tasks: list[Task]) -> int:
+    """How many tasks should run of a service that has one on each node.
+
+    One that is held, such as a restarted one during its delay, counts unless another runs on its node meanwhile.
+    A task on a node that is away may still run, but it is not counted as one that should run.
+    """
+    wanted = [task for task in tasks if task.is_wanted and not _is_away(view, task)]
+    running = [task.node_id for task in wanted if task.desired_state is not TaskState.READY]
+    return len(running) + len({task.node_id for task in wanted}.difference(running))
+
+
+def _is_away(view: View, task: Task) -> bool:
+    node = view.nodes.get(task.node_id)
+    return node is not None and node.status.is_away

@@ -1,0 +1,161 @@
+"""What a reader of the store sees."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from typing import cast
+
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.types import Cluster, Config, Network, Secret
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.baseline import Baseline
+from pyswarm.common.types.deployment import Deployment, DeploymentFile, ProjectLock
+from pyswarm.common.types.domain_certificate import DomainCertificate
+from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.consensus.state.entry import Stored
+from pyswarm.manager.consensus.state.staged import (
+    StagedFileTable,
+    StagedNodeTable,
+    StagedServiceTable,
+    StagedTable,
+    StagedTaskTable,
+    StagedVolumeTable,
+)
+from pyswarm.manager.consensus.state.tables import (
+    FileTable,
+    LiveFileTable,
+    LiveNodeTable,
+    LiveServiceTable,
+    LiveTable,
+    LiveTaskTable,
+    LiveVolumeTable,
+    NodeTable,
+    ServiceTable,
+    Table,
+    TaskTable,
+    VolumeTable,
+)
+
+
+class View(ABC):
+    """All tables. It costs nothing to take and shows the store as it is: after an ``await`` it may show a later
+    state. The objects in it never change, so they may be kept."""
+
+    nodes: NodeTable
+    services: ServiceTable
+    tasks: TaskTable
+    networks: Table[Network]
+    secrets: FileTable[Secret]
+    configs: FileTable[Config]
+    volumes: VolumeTable
+    clusters: Table[Cluster]
+    operations: Table[Operation]
+    backups: Table[Backup]
+    baselines: Table[Baseline]
+    deployments: Table[Deployment]
+    deployment_files: Table[DeploymentFile]
+    project_locks: Table[ProjectLock]
+    domain_certificates: Table[DomainCertificate]
+    zones: Table[Zone]
+    #: All of them, by kind.
+    tables: Mapping[str, Table[Stored]]
+
+    @property
+    @abstractmethod
+    def index(self) -> int:
+        """The index of the last entry applied."""
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The one cluster object; None before ``swarm init`` stored it."""
+        return next(iter(self.clusters.values()), None)
+
+
+class LiveView(View):
+    """The applied state."""
+
+    def __init__(self) -> None:
+        self.nodes: LiveNodeTable = LiveNodeTable("node")
+        self.services: LiveServiceTable = LiveServiceTable("service")
+        self.tasks: LiveTaskTable = LiveTaskTable("task")
+        self.networks: LiveTable[Network] = LiveTable("network")
+        self.secrets: LiveFileTable[Secret] = LiveFileTable("secret")
+        self.configs: LiveFileTable[Config] = LiveFileTable("config")
+        self.volumes: LiveVolumeTable = LiveVolumeTable("volume")
+        self.clusters: LiveTable[Cluster] = LiveTable("cluster")
+        self.operations: LiveTable[Operation] = LiveTable("operation")
+        self.backups: LiveTable[Backup] = LiveTable("backup")
+        self.baselines: LiveTable[Baseline] = LiveTable("baseline")
+        self.deployments: LiveTable[Deployment] = LiveTable("deployment")
+        self.deployment_files: LiveTable[DeploymentFile] = LiveTable("deployment-file")
+        self.project_locks: LiveTable[ProjectLock] = LiveTable("project-lock")
+        self.domain_certificates: LiveTable[DomainCertificate] = LiveTable("certificate")
+        self.zones: LiveTable[Zone] = LiveTable("zone")
+        self.applied = 0
+        self.tables: Mapping[str, LiveTable[Stored]] = cast(
+            Mapping[str, LiveTable[Stored]],
+            {
+                t.kind: t
+                for t in (
+                    *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
+                    *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
+                    *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
+                    self.zones,
+                )
+            },
+        )
+
+    @property
+    def index(self) -> int:
+        return self.applied
+
+    @property
+    def format(self) -> int:
+        """The format that a manager must read to have all of the state."""
+        newest = 1
+        for table in self.tables.values():
+            for number in table.newer.values():
+                if number >= NEWEST_FORMAT:
+                    # There may be any number of objects, and mostly the first one is of the newest format.
+                    return number
+                newest = max(newest, number)
+        return newest
+
+
+class StagedView(View):
+    """The applied state with one transaction's changes on top."""
+
+    def __init__(self, live: View) -> None:
+        self._live = live
+        self.nodes: StagedNodeTable = StagedNodeTable(live.nodes, LiveNodeTable)
+        self.services: StagedServiceTable = StagedServiceTable(live.services, LiveServiceTable)
+        self.tasks: StagedTaskTable = StagedTaskTable(live.tasks, LiveTaskTable)
+        self.networks: StagedTable[Network] = StagedTable(live.networks, LiveTable)
+        self.secrets: StagedFileTable[Secret] = StagedFileTable(live.secrets, LiveFileTable)
+        self.configs: StagedFileTable[Config] = StagedFileTable(live.configs, LiveFileTable)
+        self.volumes: StagedVolumeTable = StagedVolumeTable(live.volumes, LiveVolumeTable)
+        self.clusters: StagedTable[Cluster] = StagedTable(live.clusters, LiveTable)
+        self.operations: StagedTable[Operation] = StagedTable(live.operations, LiveTable)
+        self.backups: StagedTable[Backup] = StagedTable(live.backups, LiveTable)
+        self.baselines: StagedTable[Baseline] = StagedTable(live.baselines, LiveTable)
+        self.deployments: StagedTable[Deployment] = StagedTable(live.deployments, LiveTable)
+        self.deployment_files: StagedTable[DeploymentFile] = StagedTable(live.deployment_files, LiveTable)
+        self.project_locks: StagedTable[ProjectLock] = StagedTable(live.project_locks, LiveTable)
+        self.domain_certificates: StagedTable[DomainCertificate] = StagedTable(live.domain_certificates, LiveTable)
+        self.zones: StagedTable[Zone] = StagedTable(live.zones, LiveTable)
+        self.tables: Mapping[str, StagedTable[Stored]] = cast(
+            Mapping[str, StagedTable[Stored]],
+            {
+                t.kind: t
+                for t in (
+                    *(self.volumes, self.clusters, self.nodes, self.networks, self.secrets, self.configs),
+                    *(self.services, self.tasks, self.operations, self.backups, self.domain_certificates),
+                    *(self.baselines, self.deployments, self.deployment_files, self.project_locks),
+                    self.zones,
+                )
+            },
+        )
+
+    @property
+    def index(self) -> int:
+        return self._live.index

@@ -1,0 +1,281 @@
+"""Keeps the records of volumes, and of the slots that have data in them. A claim is made when a task is placed.
+
+A record outlives its tasks, services and node: only the removal of the volume deletes it. When a service is
+removed, its claims stay without the service's id, and ``locations.py`` says what they mean to a later one.
+"""
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.types import Service, Task, Volume, VolumeClaim
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.volume import (
+    RemovedNode,
+    RemovedStandby,
+    Replacement,
+    RestoreState,
+    TaskVolume,
+)
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.image_mounts import with_shadowing
+from pyswarm.manager.resources.volume_records.locations import (
+    in_project,
+    is_binding,
+    is_per_node,
+    locate,
+    needs_data,
+)
+from pyswarm.manager.resources.volume_records.managed import (
+    for_task,
+    managed_volumes,
+    with_mount_settings,
+    without_former_cache,
+)
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.outdated import may_have_successor, remember_removed
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.successors import as_successor, predecessor_for
+
+
+def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
+    """The volumes that change, or are made, when ``task`` is placed on ``node_id``.
+
+    A slot has its data in one place, so its claims on other nodes are given up. A global service has data on every
+    node.
+    """
+    if not task.service_id:
+        return []
+    claim = claim_of(task)
+    changed: list[Volume] = []
+    for spec in named_volumes(task):
+        object_id = volume_id(node_id, spec.name)
+        if claim.slot:
+            changed += _moved_away(view, spec.name, claim, object_id)
+        volume = view.volumes.get(object_id) or Volume(id=object_id, spec=spec, node_id=node_id)
+        mine = next((c for c in volume.claims if replace(c, first_task="") == claim), None)
+        kept = tuple(c for c in volume.claims if not is_same_slot(c, claim))
+        if mine is None or len(kept) + 1 != len(volume.claims):
+            # The data of an earlier service of this name stays known even if the task is rejected.
+            first_task = task.id if len(kept) == len(volume.claims) else ""
+            changed.append(replace(volume, claims=(*kept, mine or replace(claim, first_task=first_task))))
+    return changed
+
+
+def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Volume]:
+    return [
+        replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
+        for volume in view.volumes.claimed_by(claim, name)
+        if volume.id != here
+    ]
+
+
+def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
+    """Whether ``other`` is the same slot's claim, or that of an earlier service of the same name."""
+    if other.slot != claim.slot:
+        return False
+    return other.service_id == claim.service_id or (
+        not other.service_id and other.service_name == claim.service_name
+    )
+
+
+def keep(tx: Transaction, task: Task, node_id: str) -> None:
+    """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``."""
+    if not task.service_id or not task.spec.container_spec.mounts:
+        return
+    before = (tx.view.volumes.get(volume_id(node_id, spec.name)) for spec in named_volumes(task))
+    optional = {v.spec.name for v in before if v is not None and v.has_data and may_be_made(tx.view, task, v)}
+    for volume in claims_for(tx.view, task, node_id):
+        put_volume(tx, volume)
+    service = tx.view.services.get(task.service_id)
+    managed = {spec.name: spec for spec in managed_volumes(task, service.managed_volumes if service else ())}
+    known = []
+    for spec in named_volumes(task):
+        stored = tx.view.volumes.find(volume_id(node_id, spec.name))
+        volume = stored if is_path(spec.name) else without_former_cache(stored, spec)
+        if spec.name in managed:
+            volume = with_mount_settings(volume, managed[spec.name])
+        if not volume.uid and (removed := predecessor_for(tx.view, task, spec.name)) is not None:
+            volume = as_successor(volume, removed.uid)
+        if not volume.uid and (spec.name in managed or tx.can_store(features.KEPT_VOLUMES)):
+            volume = replace(volume, uid=volume_id(task.id, spec.name))
+        if spec.name in optional and volume.is_missing:
+            volume = replace(volume, has_data=False, is_missing=False)
+        if volume != stored:
+            tx.update(volume)
+        # Agents hide the option size from the engine for each volume that they are told of.
+        told = _for_task(tx, volume)
+        is_needed = spec.name not in optional if volume.has_data else told.epoch and "size" not in spec.options
+        if spec.name in managed or volume.settings.size_bytes or is_needed:
+            known.append(told)
+    if known:
+        tx.update(replace(task, volumes=tuple(known)))
+
+
+def may_be_made(view: View, task: Task, volume: Volume) -> bool:
+    """Whether the task starts with an empty volume if its node has lost this one."""
+    if needs_data(task, volume, view.services.get):
+        return False
+    return "device" in volume.spec.options or not copies_of(view, volume)
+
+
+def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
+    told = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
+    if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
+        return replace(told, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
+    return replace(told, uid=volume.uid, epoch=volume.replication.epoch)
+
+
+def note_created(tx: Transaction, task: Task) -> None:
+    """Records that the volumes of a task exist, as its container does."""
+    for spec in named_volumes(task):
+        volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
+        if volume is not None and volume.uid and not volume.has_data and not volume.restore.is_incomplete:
+            tx.update(replace(volume, has_data=True))
+
+
+def put_volume(tx: Transaction, volume: Volume) -> Volume:
+    """Stores the record, in place of any with its id, and returns it."""
+    if (present := tx.view.volumes.get(volume.id)) is None:
+        tx.create(volume)
+    else:
+        tx.update(replace(volume, version=present.version))
+    return tx.view.volumes.find(volume.id)
+
+
+def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
+    """Whether the task has to follow data that is on another node than ``node_id``."""
+    claim, by_name = claim_of(task), in_project(task, view.services.get)
+    for spec in named_volumes(task):
+        volumes = volumes_named(view, spec.name) if by_name else view.volumes.claimed_by(claim, spec.name)
+        if any(volume.node_id != node_id for volume in locate(task, volumes, view.services.get)):
+            return True
+    return False
+
+
+def volumes_named(view: View, name: str) -> list[Volume]:
+    """The volumes of that name on all nodes. Unlike other names, a volume's is case-sensitive."""
+    return [volume for volume in view.volumes.named(name) if volume.spec.name == name]
+
+
+def release_service(tx: Transaction, service: Service) -> None:
+    """Gives up the claims of a service that is removed."""
+    for stored in list(tx.view.volumes.values()):
+        volume = with_shadowing(stored, service)
+        if any(claim.service_id == service.id for claim in volume.claims):
+            volume = replace(volume, claims=_released(volume.claims, service))
+        if volume != stored:
+            tx.update(volume)
+
+
+def _released(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[VolumeClaim, ...]:
+    name = service.spec.name
+    if ONE_OFF_LABEL in service.spec.labels:
+        # No service gets that name again. A last claim stays, as a volume without one gets no default backups.
+        if others := tuple(c for c in claims if c.service_id != service.id):
+            return others
+        name = name.rpartition("-run-")[0] or name
+    released = (
+        replace(c, service_id="", service_name=name, first_task="") if c.service_id == service.id else c
+        for c in claims
+    )
+    return tuple(dict.fromkeys(released))
+
+
+def binds(view: View, claim: VolumeClaim) -> bool:
+    """Whether the claim keeps the tasks of a slot on its node."""
+    return is_binding(claim, view.services.get)
+
+
+def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = None) -> None:
+    """Marks the volumes of a node that is ``removed``, or deletes them if that cannot be stored. Those that only
+    global and free services have used go with their node, unless they have copies."""
+    for volume in [volume for volume in tx.view.volumes.values() if volume.node_id == node_id]:
+        if removed is not None and outlives_node(tx.view, volume):
+            tx.update(replace(volume, removed_node=removed))
+        else:
+            tx.delete(volume)
+
+
+def outlives_node(view: View, volume: Volume) -> bool:
+    """Whether a task may want the volume back after its node was removed."""
+    is_used = bool(volume.claims) or volume.has_data
+    return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
+
+
+def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: bool = False) -> None:
+    """Deletes a volume that was removed from its node. The claim of a task that was placed there meanwhile stays,
+    as it has a new volume of that name."""
+    volume = tx.view.volumes.get(volume_id(node_id, name))
+    if volume is None:
+        return
+    _remove_standby(tx, volume)
+    kept = tuple(c for c in volume.claims if _is_used(tx.view, c, node_id))
+    if kept:
+        # The new volume must not get the backups of the old one, whose retention would then delete them.
+        uid = volume_id(volume.uid, name) if volume.uid else ""
+        emptied = replace(volume, uid=uid, has_data=False, is_missing=False, replication=Replication())
+        if may_have_successor(tx, volume):
+            emptied = as_successor(emptied, volume.uid)
+        tx.update(replace(emptied, claims=kept, restore=RestoreState.NONE, replacement=None, is_labelled=False))
+    else:
+        remember_removed(tx, volume, is_given_up=is_given_up)
+        tx.delete(volume)
+
+
+def _remove_standby(tx: Transaction, volume: Volume) -> None:
+    """Stores that a synchronous standby is to be deleted, as its node may be down."""
+    state, cluster = volume.replication.synchronous, tx.view.cluster
+    if state is not None and state.roles.standby_id and cluster is not None:
+        copy = RemovedStandby(uid=volume.uid, name=volume.spec.name, node_id=state.roles.standby_id, state=state)
+        tx.update(replace(cluster, removed_standbys=(*cluster.removed_standbys, copy)))
+
+
+def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Volume:
+    """A removed volume that is restored under its name is the same volume again, so that its backups count."""
+    if backup is None or backup.spec.name != restored.spec.name or not tx.can_store(features.REPLACED_VOLUMES):
+        return restored
+    uid = backup.repository.volume_id
+    if any(volume.uid == uid for volume in tx.view.volumes.values()):
+        return restored
+    return replace(restored, uid=uid, replacement=Replacement(at=tx.now, backup_id=backup.original_id))
+
+
+def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
+    """Gives up a volume whose node does not answer, and the tasks that may still use it there, so that nothing
+    waits for them any more."""
+    volume = tx.view.volumes.get(volume_id(node_id, name))
+    for claim in volume.claims if volume is not None else ():
+        for task in users_of(tx.view, claim, node_id):
+            if not task.is_wanted or is_gone(tx.view, node_id):
+                tx.update(given_up(task, tx.now, f"the data of volume {name} was given up"))
+    release_volume(tx, node_id, name, is_given_up=True)
+
+
+def release_rejected(tx: Transaction, task: Task) -> None:
+    """Gives up the claims that were made for a rejected task. Its container never ran, so these volumes have no
+    data unless that is known, and may not even exist."""
+    for spec in named_volumes(task):
+        volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
+        if volume is None or volume.has_data or all(claim.first_task != task.id for claim in volume.claims):
+            continue
+        kept = tuple(c for c in volume.claims if c.first_task != task.id or _is_used(tx.view, c, task.node_id))
+        if kept:
+            tx.update(replace(volume, claims=kept))
+        else:
+            _remove_standby(tx, volume)
+            tx.delete(volume)
+
+
+def _is_used(view: View, claim: VolumeClaim, node_id: str) -> bool:
+    return bool(users_of(view, claim, node_id))
+
+
+def users_of(view: View, claim: VolumeClaim, node_id: str) -> list[Task]:
+    """The claiming slot's tasks that may still run on the node."""
+    tasks = view.tasks.by_slot(claim.service_id, claim.slot or node_id)
+    return [t for t in tasks if t.node_id == node_id and t.is_placed and not t.status.state.ended]

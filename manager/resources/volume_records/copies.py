@@ -1,0 +1,199 @@
+"""Finds the copies of a volume that could replace it, and words the commands for that. Pure."""
+
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.sync_status import Condition
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+
+#: The time of a synchronous standby that has every write.
+CURRENT = datetime.max.replace(tzinfo=UTC)
+
+
+class Copy(NamedTuple):
+    """A backup, or else the standby. It has all that was written before ``at``. ``node_id`` is empty in S3."""
+
+    at: datetime
+    node_id: str
+    backup: Backup | None = None
+
+
+def has_current_standby(volume: Volume) -> bool:
+    """Whether its synchronous standby has every write, as far as the leader has heard."""
+    state, status = volume.replication.synchronous, volume.replication.sync_status
+    has_restarted = status is not None and status.condition is Condition.STANDBY_RESTARTED
+    return state is not None and state.is_current and not has_restarted
+
+
+def _synchronous_copy(volume: Volume) -> Copy | None:
+    state, status = volume.replication.synchronous, volume.replication.sync_status
+    if state is None or not state.roles.standby_id:
+        return None
+    if has_current_standby(volume):
+        return Copy(CURRENT, state.roles.standby_id)
+    at = status.since if state.is_current and status is not None else state.outdated_at
+    return Copy(at, state.roles.standby_id) if at is not None else None
+
+
+def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[Copy]:
+    """The volume's good copies, newest first, whether or not their nodes are up. A caller that asks about many
+    volumes passes the ``backups`` of each, which saves a search through all."""
+    found = [
+        Copy(backup.fresh_at, "" if backup.repository.store else backup.repository.node_id, backup)
+        for backup in (view.backups.values() if backups is None else backups)
+        if backup.repository.volume_id == volume.uid
+        and backup.is_good
+        and not volume.is_superseded(backup.fresh_at, backup.original_id)
+    ]
+    state = volume.replication
+    if state.standby_node_id and state.copied_at is not None and not volume.is_superseded(state.copied_at):
+        found.insert(0, Copy(state.copied_at, state.standby_node_id))
+    if (standby := _synchronous_copy(volume)) is not None:
+        found.insert(0, standby)
+    return sorted(found, key=lambda copy: copy.at, reverse=True)
+
+
+def newest_copy(view: View, volume: Volume, without: str = "") -> Copy | None:
+    """The newest good copy that can be read now, or could be if the node ``without`` were lost."""
+    return next(
+        (
+            copy
+            for copy in copies_of(view, volume)
+            if not copy.node_id or (copy.node_id != without and not is_gone(view, copy.node_id))
+        ),
+        None,
+    )
+
+
+def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
+    """The paths that a restored swarm has on an earlier host, each with the backup that proves it.
+    A path has no label with its epoch, and its former host does not lose it."""
+    restored_at = view.cluster.restored_at if view.cluster is not None else None
+    if restored_at is None:
+        return []
+    paths = (volume for volume in view.volumes.values() if is_path(volume.spec.name))
+    earlier = {v.uid: v for v in paths if (v.replacement.at if v.replacement else v.created_at) < restored_at}
+    newest: dict[str, Backup] = {}
+    own = (backup for backup in view.backups.values() if backup.repository.volume_id in earlier)
+    for backup in sorted(own, key=lambda backup: backup.started_at):
+        if earlier[backup.repository.volume_id].created_at < backup.started_at < restored_at:
+            newest[backup.repository.volume_id] = backup
+    found = ((earlier[uid], backup) for uid, backup in newest.items())
+    return [(volume, backup) for volume, backup in found if backup.spec.hostname != hostname_of(view, volume)]
+
+
+def is_lost(view: View, volume: Volume) -> bool:
+    """Whether the volume cannot be reached: its node is gone, or no longer has it."""
+    return volume.is_missing or is_gone(view, volume.node_id)
+
+
+def volume_ref(view: View, volume: Volume) -> str:
+    """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node by the
+    time that the command is typed."""
+    hostname = hostname_of(view, volume)
+    is_unique = not is_gone(view, volume.node_id) and len(view.nodes.named(hostname)) == 1
+    return on_host(hostname if is_unique else volume.node_id, volume.spec.name)
+
+
+def recovery_command(view: View, volume: Volume, copy: Copy) -> str:
+    """The command that replaces a lost volume by the copy."""
+    if copy.backup is None:
+        return f"pyswarm volume failover {volume_ref(view, volume)}"
+    if is_gone(view, volume.node_id):
+        return f"pyswarm backup recover {volume.node_id}"
+    return f"pyswarm volume restore --replace {copy.backup.original_id} {volume_ref(view, volume)}"
+
+
+def removal_command(view: View, volume: Volume) -> str:
+    """The command that gives up a volume, so that its tasks start with an empty one."""
+    needs_force = is_gone(view, volume.node_id) or (volume.is_missing and volume.replication.any_standby_id)
+    return f"pyswarm volume rm {'--force ' if needs_force else ''}{volume_ref(view, volume)}"
+
+
+def remedies(view: View, volume: Volume) -> str:
+    """What a user can do about a volume that its tasks cannot get to: move it or, if it is lost, continue with the
+    newest copy; or start empty."""
+    removal = f"start empty with '{removal_command(view, volume)}'"
+    if not is_lost(view, volume):
+        return f"move it with 'pyswarm volume move {volume_ref(view, volume)} NODE', or {removal}"
+    if ways := [f"{what} with '{command}'" for what, command in recoveries(view, volume)]:
+        return ", or ".join([*ways, removal])
+    return f"it has no standby or backup{' within reach' if copies_of(view, volume) else ''}; {removal}"
+
+
+def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
+    """How a lost or outdated volume gets its data back, each with its command. What may be newest comes first."""
+    name = volume.spec.name
+    if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
+        # Nothing else is accepted until then.
+        what = f"continue from its newer copy on {newer.description.hostname}"
+        return [(what, later_epoch_command(view, volume))]
+    found = [each for each in volume.found_on if volume.is_missing and not is_gone(view, each)]
+    others = (replace(volume, node_id=each, removed_node=None) for each in found if each != volume.node_id)
+    ways = [
+        (
+            f"if {on_host(hostname_of(view, other), name)} has its data, as after a move, use that",
+            _adoption(view, other),
+        )
+        for other in others
+    ]
+    if (copy := newest_copy(view, volume)) is not None:
+        what = f"continue from {'its standby' if copy.backup is None else 'its newest backup'}"
+        if copy.backup is None and (other := _without_copy(view, volume)) is not None:
+            # The failover is refused until then.
+            removal = removal_command(view, other)
+            what = f"give up {other.spec.name}, which has no copy, with '{removal}' and then {what}"
+        command = node_failover_command(view, volume) or recovery_command(view, volume, copy)
+        ways.append((what, command))
+    if volume.node_id in found:
+        ways.append(("if you have put its data into the new volume there, use that", _adoption(view, volume)))
+    return ways
+
+
+def later_epoch_command(view: View, volume: Volume) -> str:
+    """The command that continues with a volume's later epoch. Only the node's failover also restores backups."""
+    states = (each.replication for each in group_of(view, volume).beside_first)
+    has_all = all((s.newer_node_id or s.any_standby_id) == volume.replication.newer_node_id for s in states)
+    of_node = "" if has_all else node_failover_command(view, volume)
+    return of_node or f"pyswarm volume failover {volume_ref(view, volume)}"
+
+
+def _without_copy(view: View, volume: Volume) -> Volume | None:
+    """A volume that is used together with this one, was lost with its node, and has no standby or backup."""
+    others = group_of(view, volume).beside_first if is_gone(view, volume.node_id) else ()
+    return next((each for each in others if _needs_copy(each) and not copies_of(view, each)), None)
+
+
+def _needs_copy(lost: Volume) -> bool:
+    return not (lost.replication.newer_node_id or lost.settings.is_cache)
+
+
+def node_failover_command(view: View, volume: Volume) -> str:
+    """What ``status`` suggests for a lost node. Empty if that would leave the volume where it is."""
+    if not is_gone(view, volume.node_id):
+        return ""
+    if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
+        return ""
+    volumes = group_of(view, volume).volumes
+    copies = [newest_copy(view, v) for v in volumes if is_lost(view, v) and _needs_copy(v)]
+    if list(left_behind(view, volume)) or not all(copies):
+        return ""
+    # It brings a group together on one node, and moves neither standbys nor volumes that are not lost.
+    in_place = {each.node_id for each in volumes if not is_lost(view, each)}
+    if in_place and len(in_place | {copy.node_id for copy in copies if copy and copy.backup is None}) > 1:
+        return ""
+    return f"pyswarm node failover {volume.node_id}"
+
+
+def _adoption(view: View, volume: Volume) -> str:
+    return f"pyswarm volume adopt {volume_ref(view, volume)}"

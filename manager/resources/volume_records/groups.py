@@ -1,0 +1,251 @@
+"""Finds groups: the slots and volumes that have to be on one node. Pure.
+
+A slot is joined to the volumes that its next task would mount, and through them to other slots. It is also
+joined to the same slot of the services that share its network, and to a Traefik in front of it. Groups are not
+stored, so a volume that is no longer mounted has left its group, although the slot's claim on it remains.
+"""
+
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import NamedTuple, Protocol, TypeVar
+
+from pyswarm.common.docker.templates import has_template
+from pyswarm.common.types import Service, Task, Volume
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
+from pyswarm.manager.resources.volume_records.locations import follows_by_name, locate
+from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
+from pyswarm.manager.resources.volume_records.proxies import proxy_links
+from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack
+
+T_co = TypeVar("T_co", covariant=True)
+
+
+class _Table(Protocol[T_co]):
+    def get(self, object_id: str, /) -> T_co | None: ...
+
+    def values(self) -> Iterable[T_co]: ...
+
+
+class View(Protocol):
+    """What is needed of the store's view, which the scheduler's decisions must not import."""
+
+    @property
+    def services(self) -> _Table[Service]:
+        """By id."""
+
+    @property
+    def volumes(self) -> _Table[Volume]:
+        """By id."""
+
+
+class Slot(NamedTuple):
+    """A slot of a service."""
+
+    service_id: str
+    number: int
+
+
+class Group(NamedTuple):
+    """``slots`` are sorted, and ``services`` has theirs by id. ``volumes`` are those that exist."""
+
+    slots: tuple[Slot, ...]
+    services: dict[str, Service]
+    volumes: tuple[Volume, ...]
+
+    @property
+    def beside_first(self) -> list[Volume]:
+        """The first volume, and the others on its node. That is all, unless a new mount has joined two groups."""
+        return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
+
+
+def group_of(view: View, volume: Volume) -> Group:
+    """The group of a volume, which is the first of its ``volumes``."""
+    return Groups(view.services.values(), view.volumes.values()).of_volume(volume)
+
+
+def slot_count(service: Service) -> int:
+    """How many tasks of a service that is not global run at once."""
+    spec = service.spec
+    return min(spec.max_concurrent, spec.completions) if spec.mode.is_job else spec.replicas
+
+
+def next_task(service: Service, slot: int, node_id: str = "") -> Task:
+    """The task that a slot would get now, as far as its placement depends on it."""
+    return Task(
+        id=f"{service.id}.{slot}",
+        service_id=service.id,
+        service_name=service.spec.name,
+        service_labels=service.spec.labels,
+        slot=slot,
+        node_id=node_id,
+        spec=service.spec.task_template,
+        ports=service.endpoint.ports,
+        mesh_network_id=service.endpoint.mesh_network_id,
+        build_architecture=service.spec.pyswarm.build_architecture,
+        paths=service.paths,
+    )
+
+
+def why_left_behind(view: View, volume: Volume) -> str:
+    """Names a service that mounts the volume and would not move with it; empty if there is none."""
+    for service in left_behind(view, volume):
+        reason = "has --volume-placement free" if not follows(service.spec.pyswarm) else "is global"
+        return f"{service.spec.name} uses volume {volume.spec.name}, and cannot move with it as it {reason}"
+    return ""
+
+
+def left_behind(view: View, volume: Volume) -> Iterator[Service]:
+    """The services that mount the volume and would not follow it: global ones, and those placed freely."""
+    for claim in volume.claims:
+        service = view.services.get(claim.service_id)
+        if service is None or (claim.slot and follows(service.spec.pyswarm)):
+            continue
+        if volume.spec.name in _names(next_task(service, claim.slot, volume.node_id), [volume]):
+            yield service
+
+
+def _names(task: Task, of_images: Iterable[Volume]) -> list[str]:
+    return [spec.name for spec in named_volumes(with_image_volumes(of_images, task))]
+
+
+class Groups:
+    """The groups of one state of the swarm. It reads the services and volumes when it is first asked."""
+
+    def __init__(self, services: Iterable[Service] = (), volumes: Iterable[Volume] = ()) -> None:
+        self._all_services = services
+        self._all_volumes = volumes
+        self._found: dict[Slot, Group] = {}
+
+    def of_volume(self, volume: Volume) -> Group:
+        """As ``group_of``."""
+        return self._joined(self._users(volume.spec.name, volume), {volume.id: volume})
+
+    def of_slot(self, slot: Slot) -> Group:
+        """The group of a slot. It is empty if the service was removed."""
+        if slot not in self._found:
+            group = self._joined([slot] if slot.service_id in self._services else [], {})
+            self._found |= dict.fromkeys((slot, *group.slots), group)
+        return self._found[slot]
+
+    def shares_network(self, service_id: str) -> bool:
+        """Whether the service is a sidecar or has one."""
+        return service_id in self._networks
+
+    @cached_property
+    def proxied(self) -> dict[str, list[str]]:
+        """The result of ``proxy_links``."""
+        return proxy_links(self._services.values())
+
+    @cached_property
+    def without_proxies(self) -> "Groups":
+        """The smaller groups whose members share data or a network, and not only a proxy."""
+        if not self.proxied:
+            return self
+        groups = Groups(self._services.values(), [volume for named in self._named.values() for volume in named])
+        groups.proxied = {}
+        return groups
+
+    def _joined(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
+        slots = set(first)
+        unvisited, unmade = sorted(slots), set[str]()
+        while unvisited:
+            slot = unvisited.pop()
+            if slot.number:
+                linked = {Slot(other, slot.number) for other in self._networks.get(slot.service_id, ())}
+                for other in self.proxied.get(slot.service_id, ()):
+                    linked |= {Slot(other, n) for n in range(1, max(slot_count(self._services[other]), 1) + 1)}
+                unvisited += sorted(linked - slots)
+                slots |= linked
+            for name in self._mounted(slot):
+                volume = self._volume(slot, name)
+                if volume is not None and volume.id not in volumes:
+                    volumes[volume.id] = volume
+                elif volume is None and name not in unmade and self._is_by_name(slot):
+                    unmade.add(name)
+                else:
+                    continue
+                joined = set(self._users(name, volume)) - slots
+                slots |= joined
+                unvisited += sorted(joined)
+        ordered = tuple(sorted(slots))
+        services = {slot.service_id: self._services[slot.service_id] for slot in ordered}
+        return Group(ordered, services, tuple(volumes.values()))
+
+    def _mounted(self, slot: Slot) -> list[str]:
+        service = self._services.get(slot.service_id)
+        if service is None or not slot.number or not follows(service.spec.pyswarm):
+            return []
+        return _names(next_task(service, slot.number), self._of_images.get(service.spec.name, ()))
+
+    def _is_by_name(self, slot: Slot) -> bool:
+        return follows_by_name(self._services[slot.service_id])
+
+    def _volume(self, slot: Slot, name: str) -> Volume | None:
+        """The volume that a slot's task gets for a name; None if there is none yet, or a user has to choose."""
+        if (claimed := self._claimed.get((slot, name))) is not None:
+            return claimed
+        task = next_task(self._services[slot.service_id], slot.number)
+        found = locate(task, self._named.get(name, ()), self._services.get)
+        return found[0] if len(found) == 1 else None
+
+    def _users(self, name: str, volume: Volume | None) -> Iterator[Slot]:
+        """The slots that mount a volume or, without one, would share the one that is made."""
+        for claim in volume.claims if volume is not None else ():
+            if name in self._mounted(slot := Slot(claim.service_id, claim.slot)):
+                yield slot
+        for slot in self._sharing.get(name, ()):
+            found = self._volume(slot, name)
+            if (found and found.id) == (volume and volume.id) and name in self._mounted(slot):
+                yield slot
+
+    @cached_property
+    def _services(self) -> dict[str, Service]:
+        return {service.id: service for service in self._all_services}
+
+    @cached_property
+    def _networks(self) -> dict[str, list[str]]:
+        """The owner of each sidecar and the sidecars of each owner, by id. Global services have their nodes."""
+        services = [service for service in self._services.values() if not service.spec.mode.is_global]
+        named = {service.spec.name: service for service in services}
+        found: dict[str, list[str]] = {}
+        for service in services:
+            owner = named.get(name) if (name := owner_name(service.spec)) else None
+            if owner is not None and same_stack(service.spec.labels, owner):
+                found.setdefault(owner.id, []).append(service.id)
+                found.setdefault(service.id, []).append(owner.id)
+        return found
+
+    @cached_property
+    def _sharing(self) -> dict[str, list[Slot]]:
+        """The slots that follow volumes by name, by the sources of their mounts. A service without replicas has
+        its first slot, as it is to start on the same node later."""
+        found: dict[str, list[Slot]] = {}
+        for service in filter(follows_by_name, self._services.values()):
+            sources = [mount.source for mount in service.spec.task_template.container_spec.mounts]
+            is_templated = any(map(has_template, sources))
+            for number in range(1, max(slot_count(service), 1) + 1) if sources else ():
+                slot = Slot(service.id, number)
+                for name in self._mounted(slot) if is_templated or service.paths else sources:
+                    found.setdefault(name, []).append(slot)
+        return found
+
+    @cached_property
+    def _claimed(self) -> dict[tuple[Slot, str], Volume]:
+        volumes = ((name, volume) for name, named in self._named.items() for volume in named)
+        return {(Slot(c.service_id, c.slot), name): volume for name, volume in volumes for c in volume.claims}
+
+    @cached_property
+    def _of_images(self) -> dict[str, list[Volume]]:
+        """The volumes that images have declared, by the name of their service."""
+        found: dict[str, list[Volume]] = {}
+        for volume in (volume for named in self._named.values() for volume in named):
+            if volume.spec.image_mount is not None:
+                found.setdefault(volume.spec.image_mount.service_name, []).append(volume)
+        return found
+
+    @cached_property
+    def _named(self) -> dict[str, list[Volume]]:
+        found: dict[str, list[Volume]] = {}
+        for volume in self._all_volumes:
+            found.setdefault(volume.spec.name, []).append(volume)
+        return found

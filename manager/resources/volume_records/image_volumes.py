@@ -1,0 +1,99 @@
+"""Records the volumes of images in which a task has written, and gives them to the other tasks of its slot.
+
+From then on they are volumes like any other. One that was never written to has no record, and so holds no task.
+"""
+
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.image_volumes import (
+    added_volumes,
+    clean_path,
+    is_made_for,
+    keeps_image_volumes,
+    with_volumes,
+)
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Service, Task, Volume
+from pyswarm.common.types.volume import ImageMount
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.image_mounts import recorded_volumes, with_image_volumes
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
+
+#: Bound what a node can make the managers store.
+MAX_VOLUMES_OF_SLOT, MAX_PATH_CHARS = 64, 4096
+
+
+def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> list[Task]:
+    """Records the volumes that a task's node reports, by path. Returns the tasks of the slot that have a
+    node already but not its data, and so have to be replaced."""
+    view = tx.view
+    service = _present_service(view, task)
+    labels = service.spec.labels if service is not None else task.service_labels
+    new = {path: name for path, name in written.items() if _may_record(view, task, path, name)}
+    if not new or not keeps_image_volumes(labels, task.spec.container_spec):
+        return []
+    # Where two tasks of a slot ran side by side, the first one to write counts.
+    known = recorded_volumes(view.volumes.values(), task)
+    is_misplaced = any(path in known and path not in added_volumes(task.spec) for path in new)
+    new = dict([item for item in new.items() if item[0] not in known][: MAX_VOLUMES_OF_SLOT - len(known)])
+    if not new:
+        # It must not go on writing to a volume that its successor will not get, as after a restore.
+        wanted = [other for other in view.tasks.by_slot(task.service_id, task.slot_key) if _goes_on(other)]
+        return wanted if is_misplaced and task.service_id in view.services and wanted == [task] else []
+    task = with_volumes(task, {**added_volumes(task.spec), **new})
+    tx.update(task)
+    for path, name in new.items():
+        _record(tx, task, service, path, name)
+    outdated = []
+    for other in list(view.tasks.by_slot(service.id, task.slot_key)) if service is not None else ():
+        # An older one serves until this one runs, and then ends anyway.
+        if other.id == task.id or other.created_at < task.created_at or not _goes_on(other):
+            continue
+        changed = with_image_volumes(view.volumes.values(), other)
+        if added_volumes(changed.spec) == added_volumes(other.spec):
+            continue
+        if other.is_placed:
+            outdated.append(other)
+        else:
+            tx.update(changed)
+    return outdated
+
+
+def _goes_on(task: Task) -> bool:
+    return task.is_wanted and not task.status.state.ended
+
+
+def _present_service(view: View, task: Task) -> Service | None:
+    """The task's service, or the one that has taken its place since."""
+    stack = task.service_labels.get(STACK_LABEL)
+    same = (s for s in view.services.values() if s.spec.name == task.service_name)
+    return view.services.get(task.service_id) or next(
+        (service for service in same if service.spec.labels.get(STACK_LABEL) == stack), None
+    )
+
+
+def _may_record(view: View, task: Task, path: str, name: str) -> bool:
+    """A node must not claim a volume that is something else's."""
+    here = view.volumes.get(volume_id(task.node_id, name))
+    if here is not None and here.spec.image_mount is not None:
+        return False
+    if added_volumes(task.spec).get(path) == name:
+        # It was removed while the task waited, and has been made again.
+        return here is not None
+    if path != clean_path(path) or path == "/" or len(path) > MAX_PATH_CHARS or not is_made_for(task, path, name):
+        return False
+    return not any(other.claims or other.node_id != task.node_id for other in volumes_named(view, name))
+
+
+def _record(tx: Transaction, task: Task, service: Service | None, path: str, name: str) -> None:
+    spec = next(spec for spec in named_volumes(task) if spec.name == name)
+    spec = replace(spec, image_mount=ImageMount(service_name=task.service_name, slot=task.slot, target=path))
+    stored = tx.view.volumes.get(volume_id(task.node_id, name))
+    volume = stored or Volume(id=volume_id(task.node_id, name), node_id=task.node_id)
+    claim = replace(claim_of(task), service_id=service.id if service is not None else "")
+    uid = volume.uid or volume_id(task.id, name)
+    volume = replace(volume, spec=spec, claims=volume.claims or (claim,), uid=uid, has_data=True)
+    (tx.create if stored is None else tx.update)(volume)

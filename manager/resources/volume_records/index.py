@@ -1,0 +1,256 @@
+"""Knows where each task's data is, for the scheduler. Kept up to date change by change."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple, TypeVar
+
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
+from pyswarm.common.types.volume import RestoreState, TaskVolume
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.resources.volume_records.locations import (
+    follows_by_name,
+    follows_data,
+    in_project,
+    locate,
+    needs_data,
+)
+from pyswarm.manager.resources.volume_records.managed import as_requested, managed_volumes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
+
+V = TypeVar("V")
+
+
+class _Summary(NamedTuple):
+    """The volumes of one name, such that a service with many replicas need not search them for each."""
+
+    #: By the service's id and the slot.
+    claimed: dict[tuple[str, int], Volume]
+    restored: list[Volume]
+    #: The nodes on which a removed service kept data, by its name and the slot.
+    left: dict[tuple[str, int], list[str]]
+    #: The nodes with a volume that no existing service claims.
+    unclaimed: list[str]
+
+
+class VolumeIndex:
+    """Has to observe every change of volumes and services, and every placement that is planned but not stored
+    yet. ``remedies`` says what a user can do about a lost volume."""
+
+    def __init__(
+        self,
+        volumes: Iterable[Volume] = (),
+        services: Iterable[Service] = (),
+        remedies: Callable[[Volume], str] | None = None,
+    ) -> None:
+        self._services = {service.id: service for service in services}
+        self._remedies = remedies
+        #: By name and node.
+        self._volumes: dict[str, dict[str, Volume]] = {}
+        #: By name and node, the volumes that planned tasks will claim, and whether others have to follow.
+        self._planned: dict[str, dict[str, bool]] = {}
+        self._summaries: dict[str, _Summary] = {}
+        for volume in volumes:
+            self.observe_volume(None, volume)
+
+    def observe_volume(self, old: Volume | None, new: Volume | None) -> None:
+        """Takes in that a volume was made, changed or removed."""
+        for volume in filter(None, (old, new)):
+            self._summaries.pop(volume.spec.name, None)
+            _drop(self._planned, volume.spec.name, volume.node_id)
+            _drop(self._volumes, volume.spec.name, volume.node_id)
+        if new is not None:
+            self._volumes.setdefault(new.spec.name, {})[new.node_id] = new
+
+    def observe_service(self, service_id: str, service: Service | None) -> None:
+        """Takes in that a service was made, changed or removed."""
+        if (service is not None) is not (service_id in self._services):
+            self._summaries.clear()  # claims count only while their service exists
+        if service is None:
+            self._services.pop(service_id, None)
+        else:
+            self._services[service_id] = service
+
+    def _summary(self, name: str) -> _Summary:
+        if name in self._summaries:
+            return self._summaries[name]
+        summary = _Summary({}, [], {}, [])
+        for volume in self._volumes.get(name, {}).values():
+            self._summaries[name] = summary
+            for claim in volume.claims:
+                summary.claimed[claim.service_id, claim.slot] = volume
+                if claim.service_id not in self._services:
+                    summary.left.setdefault((claim.service_name, claim.slot), []).append(volume.node_id)
+            if volume.restore is not RestoreState.NONE:
+                summary.restored.append(volume)
+            if not any(claim.service_id in self._services for claim in volume.claims):
+                summary.unclaimed.append(volume.node_id)
+        return summary
+
+    def place(self, task: Task, node_id: str) -> None:
+        """Counts the task's volumes on a node as claimed, because it is about to go there."""
+        for spec in named_volumes(task) if task.service_id else ():
+            if (task.service_id, task.slot) not in self._summary(spec.name).claimed:
+                planned = self._planned.setdefault(spec.name, {})
+                planned[node_id] = planned.get(node_id, False) or self._follows(task)
+
+    def unplace(self, task: Task, node_id: str) -> None:
+        """Takes back ``place``: the task did not go there after all."""
+        for spec in named_volumes(task):
+            _drop(self._planned, spec.name, node_id)
+
+    def has_settings(self, task: Task) -> bool:
+        """Whether the task's agent has to know the settings of volumes."""
+        return bool(self._managed(task))
+
+    def _managed(self, task: Task) -> tuple[VolumeSpec, ...]:
+        service = self._services.get(task.service_id)
+        return managed_volumes(task, service.managed_volumes) if service and service.managed_volumes else ()
+
+    def to_create(self, task: Task) -> tuple[TaskVolume, ...]:
+        """The task's volumes with a size that have no node yet."""
+        if not (managed := self._managed(task)):
+            return ()
+        held = {volume.spec.name for volume in self.volumes_for(task)}
+        return tuple(v for v in map(as_requested, managed) if v.size_bytes and v.name not in held)
+
+    def nodes_for(self, task: Task) -> frozenset[str] | None:
+        """The node that has the task's data; an empty set if no node has all of it; None if the task may go to any
+        node."""
+        volumes = self.volumes_for(task)
+        if not volumes:
+            return None
+        held = frozenset(volume.node_id for volume in volumes)
+        is_usable = len(held) == 1 and not any(v.restore.is_incomplete or self._awaits(task, v) for v in volumes)
+        return held if is_usable else frozenset()
+
+    def _awaits(self, task: Task, volume: Volume) -> bool:
+        """Whether the volume is missing on its node, and the task may not make a new one."""
+        return volume.is_missing and needs_data(task, volume, self._services.get)
+
+    def volumes_for(self, task: Task) -> list[Volume]:
+        """The volumes that the task has to use, including those that a planned task is about to make."""
+        if not task.spec.container_spec.mounts or not self._follows(task):
+            return []
+        return [volume for spec in named_volumes(task) for volume in self._located(task, spec)]
+
+    def _follows(self, task: Task) -> bool:
+        return follows_data(task, self._services.get)
+
+    def _located(self, task: Task, spec: VolumeSpec) -> list[Volume]:
+        summary = self._summary(spec.name)
+        if (own := summary.claimed.get((task.service_id, task.slot))) is not None:
+            return [own]
+        if not in_project(task, self._services.get):
+            return locate(task, summary.restored, self._services.get)
+        found = locate(task, self._volumes.get(spec.name, {}).values(), self._services.get)
+        if found or not follows_by_name(self._services[task.service_id]):
+            return found
+        planned = (node_id for node_id, binds in self._planned.get(spec.name, {}).items() if binds)
+        return [Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id) for node_id in planned][:1]
+
+    def preferred(self, task: Task) -> frozenset[str]:
+        """The nodes to prefer for a task that may go anywhere: those on which an earlier service of the same name
+        kept this slot's data, or else those with an unclaimed volume of the right name. None are preferred for a
+        task that does not follow its data."""
+        if not task.spec.container_spec.mounts or not self._follows(task):
+            return frozenset()
+        summaries = {spec.name: self._summary(spec.name) for spec in named_volumes(task)}
+        slot = (task.service_name, task.slot)
+        left = frozenset(node_id for each in summaries.values() for node_id in each.left.get(slot, ()))
+        return left or frozenset(
+            node_id
+            for name, each in summaries.items()
+            for node_id in each.unclaimed
+            if node_id not in self._planned.get(name, ())
+        )
+
+    def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
+        """Says where the data is that the task has to follow; empty when it may go to any node. ``find`` returns a
+        node by its id."""
+        volumes = self.volumes_for(task)
+        if not volumes:
+            return ""
+        for volume in volumes:
+            name, host = volume.spec.name, _host(volume, find)
+            if volume.restore.is_incomplete:
+                return restore_problem(volume, host)
+            if self._awaits(task, volume) and not why_closed(find(volume.node_id)):
+                return f"volume {name} is missing on {host}{self._advice(volume)}"
+            if len(hosts := sorted(_host(each, find) for each in volumes if each.spec.name == name)) > 1:
+                return (
+                    f"there is a volume {name} on each of {', '.join(hosts)}: remove those with the wrong data by "
+                    f"'pyswarm volume rm {on_host('HOST', name)}'"
+                )
+        if len({volume.node_id for volume in volumes}) > 1:
+            where = ", ".join(f"{volume.spec.name} on {_host(volume, find)}" for volume in volumes)
+            return f"the data of slot {task.slot_name} is on different nodes: {where}{self.remedy(volumes, find)}"
+        volume, node = volumes[0], find(volumes[0].node_id)
+        text = f"the data of volume {volume.spec.name} (slot {task.slot_name}) is on {_host(volume, find)}"
+        if state := why_closed(node):
+            text += f", which is {state}"
+        return text + self._advice(volume) if node is None else text
+
+    def advice(self, task: Task, find: Callable[[str], Node | None]) -> str:
+        """What a user can do if the node with the task's data does not take it; empty if ``reason`` says that.
+        For a node that is down, the advice comes from the plan for its loss."""
+        volumes = self.volumes_for(task) if self.nodes_for(task) else []
+        node = find(volumes[0].node_id) if volumes and volumes[0].uid else None
+        return self._advice(volumes[0]) if node is not None and not node.status.is_away else ""
+
+    def remedy(self, volumes: Sequence[Volume], find: Callable[[str], Node | None]) -> str:
+        """Ends a message about volumes that have to be on one node: what to do about one whose node was removed,
+        or else how to bring them together."""
+        if (lost := next((volume for volume in volumes if find(volume.node_id) is None), None)) is not None:
+            return self._advice(lost)
+        target = min(volumes, key=lambda v: (bool(why_closed(find(v.node_id))), bool(self._taken(v, volumes))))
+        if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
+            return ""
+        move, host = f"pyswarm volume move {on_host(_host(other, find), other.spec.name)}", _host(target, find)
+        if name := self._taken(target, volumes):
+            return f": {host} has another volume {name}, so bring them to a third node, first with '{move} NODE'"
+        return f": bring them together with '{move} {host}'"
+
+    def _taken(self, target: Volume, volumes: Sequence[Volume]) -> str:
+        """The name of one of the volumes that cannot move to the target's node, which has another of that name."""
+        names = (volume.spec.name for volume in volumes if volume.node_id != target.node_id)
+        return next((name for name in names if target.node_id in self._volumes.get(name, ())), "")
+
+    def _advice(self, volume: Volume) -> str:
+        return f": {self._remedies(volume)}" if self._remedies is not None else ""
+
+
+def _host(volume: Volume, find: Callable[[str], Node | None]) -> str:
+    """The host name of a volume's node, or else its id."""
+    if (node := find(volume.node_id)) is not None:
+        return node.description.hostname or volume.node_id
+    return (volume.removed_node.hostname if volume.removed_node is not None else "") or volume.node_id
+
+
+def restore_problem(volume: Volume, hostname: str) -> str:
+    """Why a volume whose restore is incomplete cannot be used."""
+    name = volume.spec.name
+    if volume.restore is RestoreState.RUNNING:
+        return f"volume {name} is being restored"
+    return (
+        f"the restore of volume {name} has failed: restore it again, or give it up with "
+        f"'pyswarm volume rm {on_host(hostname, name)}'"
+    )
+
+
+def _drop(index: dict[str, dict[str, V]], name: str, node_id: str) -> None:
+    if (by_node := index.get(name)) is not None:
+        by_node.pop(node_id, None)
+        if not by_node:
+            del index[name]
+
+
+def why_closed(node: Node | None) -> str:
+    """Why the node takes no tasks, to follow "which is"; empty if it does."""
+    if node is None:
+        return "not in the swarm"
+    if node.status.state is not NodeState.READY:
+        return node.status.state.value
+    if node.spec.availability is NodeAvailability.DRAIN:
+        return "drained"
+    if node.spec.availability is NodeAvailability.PAUSE:
+        return "paused"
+    return ""

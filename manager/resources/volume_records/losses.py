@@ -1,0 +1,69 @@
+"""Says which data and which last copies the removal of a node or a volume affects. Pure."""
+
+from collections.abc import Iterator
+
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Volume
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.claims import binds
+from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost, newest_copy, remedies
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+
+#: How many slots or volumes a message names.
+MAX_SHOWN = 5
+
+
+def slots_of_node(view: View, node_id: str) -> str:
+    """The slots that would have to wait for the node, each with its volumes; empty if there are none."""
+    found: dict[tuple[str, int], list[str]] = {}
+    for volume in view.volumes.values():
+        for claim in volume.claims if volume.node_id == node_id else ():
+            if binds(view, claim):
+                found.setdefault((claim.service_name, claim.slot), []).append(volume.spec.name)
+    shown = [f"{name}.{slot} (volume {', '.join(sorted(found[name, slot]))})" for name, slot in sorted(found)]
+    return abridged(shown, MAX_SHOWN) if shown else ""
+
+
+def remedies_of_node(view: View, node_id: str) -> list[str]:
+    """What a user can do about each volume of a node that was removed."""
+    volumes = sorted((v for v in view.volumes.values() if v.node_id == node_id), key=lambda v: v.spec.name)
+    found = [f"volume {volume.spec.name}: {remedies(view, volume)}" for volume in volumes[:MAX_SHOWN]]
+    if rest := len(volumes) - len(found):
+        found.append(f"'pyswarm volume ls --filter node={node_id}' lists {rest} more")
+    return found
+
+
+def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
+    """The volumes of other nodes whose every standby and backup is on this one: the lost ones, or the others."""
+    names = sorted(
+        on_host(hostname_of(view, volume), volume.spec.name)
+        for volume in view.volumes.values()
+        if volume.node_id != node_id
+        and is_lost(view, volume) is of_lost
+        and any(copy.node_id == node_id for copy in copies_of(view, volume))
+        and newest_copy(view, volume, without=node_id) is None
+    )
+    return abridged(names, MAX_SHOWN) if names else ""
+
+
+def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterator[str]:
+    """What the removal of a volume means for its services and its copies."""
+    name, ref = volume.spec.name, on_host(hostname_of(view, volume), volume.spec.name)
+    users = sorted({claim.service_name for claim in volume.claims if claim.slot})
+    copies = copies_of(view, volume)
+    if is_path(name):
+        yield f"the swarm no longer keeps {ref}; its files stay on that host"
+        return
+    if not copies and not (users and volume.has_data):
+        return
+    fates = []
+    for node in filter(None, (view.nodes.get(copy.node_id) for copy in copies if copy.backup is None)):
+        fate = "becomes an ordinary volume there" if keeps_standby else "is deleted too"
+        fates.append(f"its standby on {node.description.hostname} {fate}")
+    if backup := next((copy.backup for copy in copies if copy.backup is not None), None):
+        stays = "stays for seven days" if backup.expires_with_volume else "stays"
+        restore = f"pyswarm volume restore {backup.original_id} {name}"
+        fates.append(f"its newest backup {stays}: '{restore}' brings it back")
+    held = f" had the data of {abridged(users, MAX_SHOWN)}" if users else " is removed"
+    yield f"volume {ref}{held}; {'; '.join(fates) or 'it has no standby or backup'}"

@@ -1,0 +1,151 @@
+"""Keeps track of the data that lost nodes have under the name of a volume that was restored elsewhere. Pure."""
+
+from collections.abc import Callable, Iterable, Iterator
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
+from pyswarm.common.volumes.epochs import successor_epoch
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.locations import is_per_node
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen_at
+
+#: For each volume. Most of these hosts never return.
+MAX_REMEMBERED = 8
+#: The number of removed volumes that are remembered. Those with outdated copies are forgotten last.
+MAX_REMOVED = 200
+
+
+def with_own_copy(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
+    """The outdated copies of a volume once it is replaced, with the one on its present node."""
+    if not tx.can_store(features.OUTDATED_COPIES):
+        return lost.outdated
+    seen_at = last_seen_at(tx.view, lost) if is_gone(tx.view, lost.node_id) else tx.now
+    own = OutdatedCopy(node_id=lost.node_id, epoch=lost.replication.epoch, seen_at=seen_at)
+    return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
+
+
+def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
+    """The outdated copies of a volume once a backup replaces it, also a later epoch that could not be reached."""
+    copies, newer = with_own_copy(tx, lost), tx.view.nodes.get(lost.replication.newer_node_id)
+    if newer is None or not tx.can_store(features.OUTDATED_COPIES):
+        return copies
+    later = OutdatedCopy(node_id=newer.id, epoch=successor_epoch(lost) - 1, seen_at=newer.created_at)
+    return (*(copy for copy in copies if copy.node_id != newer.id), later)[-MAX_REMEMBERED:]
+
+
+def outdated_copies(view: View) -> Iterator[tuple[Volume, OutdatedCopy]]:
+    """All of them, each with its volume, which may have been removed."""
+    removed = (
+        Volume(id="", uid=each.uid, spec=VolumeSpec(name=each.name), outdated=each.outdated)
+        for each in (view.cluster.removed_volumes if view.cluster is not None else ())
+        if each.outdated
+    )
+    return ((volume, copy) for volume in (*view.volumes.values(), *removed) for copy in volume.outdated)
+
+
+def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, OutdatedCopy]]:
+    """Those that a node has under a name."""
+    return [(v, copy) for v, copy in outdated_copies(view) if (copy.node_id, v.spec.name) == (node_id, name)]
+
+
+def outdated_paths(view: View) -> set[tuple[str, str]]:
+    """The paths on which no task may start, each with its node."""
+    found = ((v.spec.name, copy.node_id) for v, copy in outdated_copies(view) if is_path(v.spec.name))
+    return {(path, node_id) for path, node_id in found if volume_id(node_id, path) not in view.volumes}
+
+
+def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
+    """Whether the node is up and knows the job, and the swarm has no other use for that name there. A path stays
+    as it is until its place is needed."""
+    node = None if is_path(volume.spec.name) else view.nodes.get(copy.node_id)
+    if node is None or node.status.is_away or read_by(node.description) < features.OUTDATED_COPIES:
+        return False
+    return volume_id(node.id, volume.spec.name) not in view.volumes and volume.replication.newer_node_id != node.id
+
+
+def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
+    """Whether the name stands for a volume of the swarm on that node again, as after ``volume adopt``, or for a
+    later epoch."""
+    if volume.replication.newer_node_id == copy.node_id:
+        return True
+    present = view.volumes.get(volume_id(copy.node_id, volume.spec.name))
+    return present is not None and present.has_data
+
+
+def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
+    """Remembers a volume whose record is deleted. The next volume of its name becomes its successor, and must not
+    start with one of its outdated copies."""
+    cluster = tx.view.cluster
+    if is_given_up and is_path(removed.spec.name):
+        removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
+    if cluster is None or not (removed.outdated or may_have_successor(tx, removed)):
+        return
+    kept = RemovedVolume(
+        uid=removed.uid,
+        name=removed.spec.name,
+        outdated=removed.outdated,
+        epoch=removed.replication.epoch,
+        claims=tuple(
+            VolumeClaim(service_name=c.service_name, slot=c.slot) for c in removed.claims[:MAX_REMEMBERED]
+        ),
+        given_up_on=removed.node_id if is_given_up else "",
+    )
+    volumes = [*cluster.removed_volumes, kept]
+    if len(volumes) > MAX_REMOVED:
+        volumes.remove(next((each for each in volumes if not each.outdated), volumes[0]))
+    tx.update(replace(cluster, removed_volumes=tuple(volumes)))
+
+
+def may_have_successor(tx: Transaction, removed: Volume) -> bool:
+    """Whether the slots that have used a volume will get another one of its name in its place."""
+    is_followed = bool(removed.claims) and not is_per_node(removed, tx.view.services.get)
+    is_named = bool(removed.uid) and removed.spec.image_mount is None
+    return is_followed and is_named and tx.can_store(features.OUTDATED_COPIES)
+
+
+def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
+    """The volume of that name that the node may still have. It stays as it is until a recovery needs its name, as
+    a user may want to adopt it."""
+    removed = view.cluster.removed_volumes if view.cluster is not None else ()
+    return next((each for each in reversed(removed) if (each.given_up_on, each.name) == (node_id, name)), None)
+
+
+def forget_given_up(tx: Transaction, removed: RemovedVolume) -> None:
+    """Notes that its node no longer has it under its name."""
+    _change_given_up(tx, lambda each: "" if each == removed else each.given_up_on)
+
+
+def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -> None:
+    if (cluster := tx.view.cluster) is not None:
+        removed = tuple(replace(each, given_up_on=node_of(each)) for each in cluster.removed_volumes)
+        if removed != cluster.removed_volumes:
+            tx.update(replace(cluster, removed_volumes=removed))
+
+
+def forget_copy(tx: Transaction, uid: str, copy: OutdatedCopy) -> None:
+    """Notes that the node no longer has it under the volume's name."""
+    _change_copies(tx, lambda volume: (each for each in volume.outdated if (volume.uid, each) != (uid, copy)))
+
+
+def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
+    """Notes that the copies of a former node are on the node as which its host has joined again."""
+    _change_copies(
+        tx, lambda v: (replace(c, node_id=node_id) if c.node_id == former_id else c for c in v.outdated)
+    )
+    _change_given_up(tx, lambda each: node_id if each.given_up_on == former_id else each.given_up_on)
+
+
+def _change_copies(tx: Transaction, copies: Callable[[Volume | RemovedVolume], Iterable[OutdatedCopy]]) -> None:
+    for volume in list(tx.view.volumes.values()):
+        if (new := tuple(copies(volume))) != volume.outdated:
+            tx.update(replace(volume, outdated=new))
+    if (cluster := tx.view.cluster) is not None:
+        removed = tuple(replace(volume, outdated=tuple(copies(volume))) for volume in cluster.removed_volumes)
+        if removed != cluster.removed_volumes:
+            tx.update(replace(cluster, removed_volumes=removed))

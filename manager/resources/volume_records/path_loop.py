@@ -1,0 +1,36 @@
+"""Has the records of paths follow their services, and what the default schedule finds out about them."""
+
+from functools import partial
+
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL
+from pyswarm.common.types import Service, Volume
+from pyswarm.common.types.operation import Operation
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import Event, StoreLoop, View
+from pyswarm.manager.resources.volume_records.paths import regroup
+
+
+class PathKeeper(StoreLoop):
+    """Regroups the paths of each node."""
+
+    name = "paths"
+    _is_due = False
+
+    async def begin(self, view: View) -> None:
+        self._is_due = True
+
+    def handle(self, event: Event) -> None:
+        obj = event.obj
+        self._is_due |= (
+            (isinstance(obj, Volume) and is_path(obj.spec.name))
+            or (isinstance(obj, Service) and PATHS_LABEL in obj.spec.labels)
+            or (isinstance(obj, Operation) and obj.state.ended)
+        )
+
+    async def tick(self) -> None:
+        if not self._is_due:
+            return
+        self._is_due = False
+        for node_id in sorted({v.node_id for v in self.store.view.volumes.values() if is_path(v.spec.name)}):
+            await self.store.update(partial(regroup, node_id=node_id), reason="paths")
+            await self.slices.pause()

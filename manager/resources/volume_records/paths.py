@@ -1,0 +1,261 @@
+"""Keeps the records of the paths that Compose projects write to. Pure.
+
+A service's label names its paths, and its claims say on which host they are. Nested paths share the record of the
+outermost written one, unless that gets no backups: the written paths inside it then have their own.
+"""
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.path_labels import INCLUDE, path_label
+from pyswarm.common.docker.recorded_paths import (
+    PATHS_LABEL,
+    PathUse,
+    bound_path,
+    decode_paths,
+    is_within,
+    source_of,
+)
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.ids import new_id
+from pyswarm.common.types import Service, ServiceSpec, Task, Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.volume import Obstacle, VolumeSettings
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import with_options
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume
+from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
+from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
+from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
+from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
+from pyswarm.manager.resources.volume_records.outdated import remember_removed
+from pyswarm.manager.resources.volume_records.settings import check_settings
+
+#: By the name of a service, and by path.
+Uses = Mapping[str, Mapping[str, PathUse]]
+#: The changes of one transaction are limited.
+_MAX_TASKS = 100
+
+
+def recordable(label: str) -> dict[str, PathUse]:
+    """The paths in a service's label that may get a record or join one."""
+    return {path: use for path, use in decode_paths(label).items() if not use.share and not why_left_out(path)}
+
+
+def _sources(spec: ServiceSpec) -> set[str]:
+    return set(filter(None, map(source_of, spec.task_template.container_spec.mounts)))
+
+
+def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
+    """A label gives a service nothing that it does not mount."""
+    sources = _sources(spec)
+    return {path: use for path, use in recordable(spec.labels.get(PATHS_LABEL, "")).items() if path in sources}
+
+
+def paths_on(view: View, node_id: str) -> dict[str, Volume]:
+    """The records of a node's paths."""
+    return {v.spec.name: v for v in view.volumes.values() if v.node_id == node_id and is_path(v.spec.name)}
+
+
+def with_paths(tx: Transaction, service: Service) -> Service:
+    """The service with its ``paths``. It keeps one for as long as its claim, so that a rollback finds it."""
+    is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
+    if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):
+        return replace(service, paths=())
+    records = [volume for volume in tx.view.volumes.values() if is_path(volume.spec.name)]
+    own = [v.spec.name for v in records if _is_claimed(v, service.spec.name)]
+    of_project = [v.spec.name for v in records if is_of_project(v, service.spec.labels[PROJECT_LABEL])]
+    found = [path for path in service.paths if path in own]
+    for path, use in sorted(_uses_of(service.spec).items()):
+        if record := innermost(own, path) or innermost(of_project, path):
+            found.append(record)
+        elif use.is_written and not innermost(found, path):
+            found.append(path)
+    return replace(service, paths=tuple(sorted(set(found))))
+
+
+def _is_claimed(volume: Volume, service_name: str) -> bool:
+    return any(claim.service_name == service_name for claim in volume.claims)
+
+
+def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
+    """Gives each written path a record on the node unless another one covers it, and the services their claims."""
+    records = paths_on(tx.view, node_id)
+    for path in sorted({path for own in uses.values() for path, use in own.items() if use.is_written}):
+        outer = records.get(innermost(records, path))
+        if outer is None or (outer.spec.name != path and not _covers_inner(outer)):
+            new = Volume(id=volume_id(node_id, path), spec=VolumeSpec(name=path), node_id=node_id, uid=new_id())
+            # An outdated copy of the outer path has one of this path in it.
+            records[path] = replace(new, outdated=outer.outdated if outer is not None else ())
+        if path in records:
+            options = _options_of(path, uses)
+            with suppress(InvalidArgument):  # the user was told when it was recorded
+                records[path] = with_path_options(tx.view, records[path], options)
+    for name, own in uses.items():
+        for path in {innermost(records, each) for each in own} - {""}:
+            records[path] = _with_claims(records[path], _claims_of(tx.view, name, node_id))
+    for volume in records.values():
+        if volume != tx.view.volumes.get(volume.id):
+            put_volume(tx, volume)
+
+
+def _covers_inner(outer: Volume) -> bool:
+    settings = outer.settings
+    if settings.backup_every_s:
+        return True
+    is_off = settings.backups_off or settings.is_cache or "backup-every" in outer.spec.options
+    return not is_off and outer.unprotected is not Obstacle.TOO_LARGE
+
+
+def _options_of(path: str, uses: Uses) -> dict[str, str]:
+    """Data may be discarded only if all that write to it agree."""
+    given = [uses[name][path] for name in sorted(uses) if path in uses[name]]
+    options = {key: text for use in given for key, text in use.options.items()}
+    if len({use.options.get("cache") for use in given if use.is_written}) > 1:
+        del options["cache"]
+    return options
+
+
+def with_path_options(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
+    """The record with the settings of a label. Raises InvalidArgument."""
+    with_options(VolumeSettings(), options)
+    spec = VolumeSpec(name=volume.spec.name, options=dict(options))
+    changed = with_mount_settings(without_former_cache(volume, spec), spec)
+    check_settings(view, spec.name, changed.settings, volume.settings)
+    return changed
+
+
+def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]:
+    if (service := view.services.by_name(service_name)) is None:
+        return [VolumeClaim(service_name=service_name, slot=1)]
+    tasks = view.tasks.by_service(service.id)
+    slots = {1, *(task.slot for task in tasks if task.node_id == node_id and task.slot and task.is_wanted)}
+    return [VolumeClaim(service_id=service.id, service_name=service_name, slot=slot) for slot in sorted(slots)]
+
+
+def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
+    for claim in claims:
+        if all(replace(each, first_task="") != claim for each in volume.claims):
+            others = (each for each in volume.claims if not is_same_slot(each, claim))
+            volume = replace(volume, claims=(*others, claim))
+    return volume
+
+
+def regroup(tx: Transaction, node_id: str) -> None:
+    """Brings the node's records in line with their services' labels and their own sizes, and the services and
+    their tasks with the records."""
+    view, records = tx.view, paths_on(tx.view, node_id)
+    names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
+    services = [s for s in map(view.services.by_name, names) if s is not None and PATHS_LABEL in s.spec.labels]
+    locked = {each for op in view.operations.values() if not op.state.ended for each in op.spec.volumes}
+    settled = {path: v for path, v in records.items() if not (is_lost(view, v) or v.restore.is_incomplete)}
+    uses: dict[str, dict[str, PathUse]] = {}
+    for service in filter(follows_by_name, services):
+        own = [path for path, volume in settled.items() if _is_claimed(volume, service.spec.name)]
+        given = _uses_of(service.spec).items()
+        uses[service.spec.name] = {
+            p: use for p, use in given if innermost(own, p) and not _is_apart(view, service, p, node_id)
+        }
+    record_paths(tx, node_id, uses)
+    for volume in paths_on(view, node_id).values():
+        if volume.id not in locked:
+            _merge_or_release(tx, view.volumes.find(volume.id), services)
+    for service in services:
+        _update_service(tx, service)
+    _forget_bound_volumes(tx, node_id)
+
+
+def _is_apart(view: View, service: Service, path: str, node_id: str) -> bool:
+    """Whether the service has the path in a record of its own that has left the outer one's node."""
+    claim = VolumeClaim(service_id=service.id, service_name=service.spec.name, slot=1)
+    record = innermost(service.paths, path)
+    return any(volume.node_id != node_id for volume in view.volumes.claimed_by(claim, record))
+
+
+def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Service]) -> None:
+    view, path = tx.view, volume.spec.name
+    others = {name: each for name, each in paths_on(view, volume.node_id).items() if name != path}
+    outer = others.get(innermost(others, path))
+    if outer is not None and volume.claims and _takes_over(view, outer, volume):
+        tx.update(_with_claims(outer, (replace(claim, first_task="") for claim in volume.claims)))
+        kept: tuple[VolumeClaim, ...] = ()
+    else:
+        leaving = {service.spec.name for service in services if _leaves(view, service, path, others)}
+        kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
+    # Such as replaced data, once its user has deleted it.
+    is_deleted = volume.is_missing and not volume.claims and not copies_of(view, volume)
+    if kept == volume.claims and not is_deleted:
+        return
+    if kept or (is_lost(view, volume) and not is_deleted):
+        tx.update(replace(volume, claims=kept))
+    else:
+        remember_removed(tx, replace(volume, claims=()), is_given_up=False)
+        tx.delete(volume)
+
+
+def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
+    """The inner path keeps its own backups until the outer one has shown that it gets some."""
+    if not _covers_inner(outer) or not outer.claims or is_lost(view, outer) or is_lost(view, inner):
+        return False
+    has_default = view.cluster is not None and view.cluster.spec.pyswarm.volume_backup_every_s
+    if not (has_default or outer.settings.backup_every_s or copies_of(view, inner)):
+        return True
+    return any(copy.at > inner.created_at for copy in copies_of(view, outer))
+
+
+def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> bool:
+    """Whether all that the service mounts in the path is left out by its label, or has a record further in. A
+    claim that is not among its ``paths`` yet is for its next label."""
+    if path not in service.paths or _may_roll_back(view, service):
+        return False
+    mounted = {source for source in _sources(service.spec) if is_within(source, path)}
+    used = mounted & _uses_of(service.spec).keys()
+    return bool(mounted) and all(innermost([path, *others], source) != path for source in used)
+
+
+def _may_roll_back(view: View, service: Service) -> bool:
+    if service.update_status is not None and service.update_status.state == "updating":
+        return True
+    wanted = (task for task in view.tasks.by_service(service.id) if task.is_wanted and not task.status.state.ended)
+    return service.update_status is None and any(_differs(task, service) for task in wanted)
+
+
+def _differs(task: Task, service: Service) -> bool:
+    own, wanted = task.spec.container_spec, service.spec.task_template.container_spec
+    return replace(own, mounts=wanted.mounts) != wanted
+
+
+def _update_service(tx: Transaction, service: Service) -> None:
+    """A task that has a node gets only paths that are recorded there."""
+    if (changed := with_paths(tx, service)) != service:
+        tx.update(changed)
+    tasks = (task for task in tx.view.tasks.by_service(service.id) if not task.status.state.ended)
+    for task in [task for task in tasks if task.paths != changed.paths][:_MAX_TASKS]:
+        if not task.is_placed or all(volume_id(task.node_id, path) in tx.view.volumes for path in changed.paths):
+            tx.update(replace(task, paths=changed.paths))
+
+
+def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
+    """Release 0.4 has recorded a volume with ``o: bind`` under its name, although that has no files."""
+    view = tx.view
+    for volume in [v for v in view.volumes.values() if v.node_id == node_id and v.claims]:
+        if (device := bound_path(volume.spec.options)) and not copies_of(view, volume):
+            users = (view.services.by_name(claim.service_name) for claim in volume.claims)
+            if all(service is not None and innermost(service.paths, device) for service in users):
+                tx.delete(volume)
+
+
+def inclusion(service: Service, source: str = "") -> str:
+    """How a project has the swarm keep that path, or the first one without a record; empty if there is no way."""
+    mounts = (m for m in unrecorded_binds(service) if source in ("", m.source) and not why_left_out(source_of(m)))
+    if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
+        return ""
+    if not mount.read_only and PATHS_LABEL not in service.spec.labels:
+        return f"run 'pyswarm compose up' again, which has the swarm keep {mount.source} or says why it cannot"
+    advice = f"have the swarm keep {mount.source} with the label {path_label(mount.target, INCLUDE)}"
+    return advice if mount.read_only else f"{advice}, unless 'pyswarm compose up' names another obstacle"

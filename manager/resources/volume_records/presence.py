@@ -1,0 +1,212 @@
+"""Compares the records of volumes with what their nodes list. So a volume that was deleted on its host is noticed
+while no task runs, and the plain volumes of release 0.3 are known to have data. For a missing volume it notes
+which nodes have one of its name."""
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
+from pyswarm.common.types.hosts import PathInfo, PathState
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.locations import is_per_node
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES
+
+INTERVAL_S = 60.0
+#: For a node that did not answer or misses a volume, which a user may be putting back.
+RETRY_S = 5.0
+_TIMEOUT_S = 3.0
+_MAX_FOUND = 3
+_MAX_PATH_CHARS = 4096
+
+
+class PresenceWatcher(StoreLoop):
+    """Asks each node with volumes once a minute, and at once when it comes back, makes one or rejects a task."""
+
+    name = "volume-presence"
+
+    def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
+        super().__init__(store, clock)
+        self._queries = queries
+        #: The ids of the nodes to ask now, and of those to ask at ``_retry_at_s``.
+        self._due: set[str] = set()
+        self._retried: set[str] = set()
+        self._round_at_s = self._retry_at_s = 0.0
+
+    async def begin(self, view: View) -> None:
+        self._due, self._retried, self._round_at_s = set(), set(), 0.0
+
+    def handle(self, event: Event) -> None:
+        old, new = event.old, event.new
+        if isinstance(new, Volume) and (
+            new.is_missing or not new.uid or _has_got_data(old, new) or _is_new_path(new)
+        ):
+            self._due.add(new.node_id)
+        if isinstance(new, Volume) and new.is_missing and not (isinstance(old, Volume) and old.is_missing):
+            self._due |= {node.id for node in self.store.view.nodes.values()}
+        if isinstance(new, Task) and new.volumes and new.status.state is TaskState.REJECTED:
+            self._due.add(new.node_id)
+        if isinstance(new, Node) and isinstance(old, Node) and old.status.state is not new.status.state:
+            self._due.add(new.id)
+
+    async def tick(self) -> None:
+        now_s = self.clock.monotonic()
+        if now_s >= self._round_at_s:
+            self._due |= {node.id for node in self.store.view.nodes.values()}
+            self._round_at_s = now_s + INTERVAL_S
+        if now_s >= self._retry_at_s:
+            self._due, self._retried = self._due | self._retried, set()
+        due, self._due = self._due, set()
+        if due and self.store.can_store(features.KEPT_VOLUMES):
+            await self._check(due)
+        next_s = min(self._round_at_s, self._retry_at_s) if self._retried else self._round_at_s
+        self.wake_in(next_s - self.clock.monotonic())
+
+    async def _check(self, node_ids: Collection[str]) -> None:
+        view = self.store.view
+        volumes = [v for v in view.volumes.values() if v.node_id in node_ids and not is_gone(view, v.node_id)]
+        missing = [v for v in view.volumes.values() if v.is_missing and not is_gone(view, v.node_id)]
+        asked = node_ids if missing else {volume.node_id for volume in volumes}
+        requests = {node_id: VolumeQuery() for node_id in sorted(asked) if not is_gone(view, node_id)}
+        answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
+        listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
+        can_mark = self.store.can_store(features.MISSING_VOLUMES)
+        infos, silent = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
+
+        def changed(view: View, volume: Volume) -> Volume:
+            if is_path(volume.spec.name):
+                is_known = volume.id in infos and not (volume.mount_point and _is_busy(view, volume))
+                return as_inspected(volume, infos[volume.id]) if is_known else volume
+            if volume.node_id in listed:
+                info = listed[volume.node_id].get(volume.spec.name)
+                is_there = info is not None and not is_substitute(volume, info)
+                volume = as_seen(view, volume, is_there=is_there, can_mark=can_mark)
+                if can_mark and info is not None and is_there and volume.has_data:
+                    volume = replace(volume, is_labelled=info.usage is None and VOLUME_LABEL in info.labels)
+            return replace(volume, found_on=_found_on(view, volume, listed))
+
+        def store(tx: Transaction, volume: Volume) -> bool:
+            # The answer may be older than a change of the record.
+            if tx.view.volumes.get(volume.id) == volume:
+                tx.update(changed(tx.view, volume))
+            return True
+
+        known = {volume.id: volume for volume in (*volumes, *missing)}
+        outdated = [volume for volume in known.values() if changed(self.store.view, volume) != volume]
+        if outdated:
+            await self.store.update_each(outdated, store, reason="volume presence")
+        if again := {*answers.failed, *silent, *(volume.node_id for volume in volumes if volume.is_missing)}:
+            if not self._retried:
+                self._retry_at_s = self.clock.monotonic() + RETRY_S
+            self._retried |= again
+
+    async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
+        """What the nodes have at these paths, by the records' ids; and the nodes that have not answered."""
+        requests: dict[str, list[str]] = {}
+        for volume in volumes:
+            requests.setdefault(volume.node_id, []).append(volume.spec.name)
+        answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
+        return by_volume_id(requests, answers.replies), list(answers.failed)
+
+
+def by_volume_id(
+    asked: Mapping[str, Sequence[str]], replies: Mapping[str, Sequence[PathInfo]]
+) -> dict[str, PathInfo]:
+    """The nodes' answers about paths, by the id that a record of each has or would have."""
+    pairs = ((key, pair) for key, infos in replies.items() for pair in zip(asked[key], infos, strict=False))
+    return {volume_id(node_id, path): info for node_id, (path, info) in pairs}
+
+
+async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]) -> dict[str, PathInfo]:
+    """What one node has at each path."""
+    infos = await queries.ask(node_id, INSPECT_PATHS, list(paths)) if paths else []
+    if len(infos) != len(paths):
+        raise Unavailable(f"the response of node {node_id} about its paths is invalid")
+    return dict(zip(paths, infos, strict=True))
+
+
+def is_in_place(volume: Volume, info: PathInfo) -> bool:
+    """Whether a path exists, and not just as the directory that a disk would be mounted on."""
+    return info.state is not PathState.MISSING and volume.mount_point in ("", _mount_point(info))
+
+
+def _mount_point(info: PathInfo) -> str:
+    return one_line(info.mount_point, _MAX_PATH_CHARS)
+
+
+def as_inspected(volume: Volume, info: PathInfo) -> Volume:
+    """The record of a path after its node's report. With a refusal, the node may not have seen what kind it is."""
+    if volume.restore.is_incomplete:
+        return volume
+    if not is_in_place(volume, info):
+        # Something else may be at the path, which only a user can judge.
+        found_on = (volume.node_id,) if volume.has_data and info.state is PathState.DATA else ()
+        return replace(volume, is_missing=volume.has_data, found_on=found_on)
+    labels = {key: text for key, text in volume.spec.labels.items() if key != FILE_LABEL or info.refusal}
+    spec = replace(volume.spec, labels=labels | {FILE_LABEL: "true"} if info.is_file else labels)
+    return replace(volume, spec=spec, has_data=True, is_missing=False, found_on=(), mount_point=_mount_point(info))
+
+
+def _is_new_path(volume: Volume) -> bool:
+    return is_path(volume.spec.name) and not volume.mount_point
+
+
+def _is_busy(view: View, volume: Volume) -> bool:
+    return any(volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended)
+
+
+def _has_got_data(old: object, new: Volume) -> bool:
+    return new.has_data and not (isinstance(old, Volume) and old.has_data)
+
+
+def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
+    """A volume with a size is still listed when its files are gone, but without that size."""
+    return {each.name: each for each in listed if each.usage is None or each.usage.size_bytes}
+
+
+def is_substitute(volume: Volume, listed: VolumeInfo) -> bool:
+    """Whether somebody has made the ``listed`` volume in place of the swarm's, as any ``docker run -v`` does.
+    The engine's time of creation cannot tell: up to Docker 20.10 it changes with the files."""
+    return (volume.is_missing or volume.is_labelled) and listed.usage is None and VOLUME_LABEL not in listed.labels
+
+
+def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]]) -> tuple[str, ...]:
+    """``listed`` has the names on the nodes that were asked."""
+    if not volume.is_missing:
+        return ()
+    name = volume.spec.name
+    found = {*volume.found_on} - listed.keys() | {node_id for node_id in listed if name in listed[node_id]}
+    found -= {other.node_id for other in volumes_named(view, name) if other.claims and other.id != volume.id}
+    found -= {copy.node_id for copy in volume.outdated}
+    return tuple(sorted(found, key=lambda node_id: (node_id != volume.node_id, node_id))[:_MAX_FOUND])
+
+
+def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Volume:
+    """The record of a volume that its node has, or has not. ``can_mark``: all managers know ``is_missing``."""
+    if volume.restore.is_incomplete:
+        return volume
+    if not volume.uid:
+        has_data = volume.has_data or is_there
+        return replace(volume, uid=volume_id(volume.id, volume.created_at.isoformat()), has_data=has_data)
+    if is_there or not volume.has_data:
+        return replace(volume, is_missing=False)
+    if volume.is_missing or _is_busy(view, volume):
+        return volume
+    is_plain = volume.settings == VolumeSettings() and not copies_of(view, volume)
+    if "device" in volume.spec.options or (is_plain and is_per_node(volume, view.services.get)):
+        return replace(volume, has_data=False, is_labelled=False)  # its next task makes it again
+    # Whatever a user continues with may lack the label.
+    return replace(volume, is_missing=can_mark, is_labelled=False)

@@ -1,0 +1,92 @@
+"""Moves a volume's record to another node, for every move, failover, rejoin and ``volume adopt``. Pure."""
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.types import Volume, VolumeClaim
+from pyswarm.common.types.volume import Replacement, VolumeSettings
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.claims import is_same_slot, put_volume, users_of
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+
+
+def relocated(volume: Volume, node_id: str) -> Volume:
+    """The record of the same data on another node. All of it travels, except for what concerns the former node."""
+    return replace(
+        volume,
+        id=volume_id(node_id, volume.spec.name),
+        node_id=node_id,
+        # The task of a global service stays on its node.
+        claims=tuple(replace(claim, first_task="") for claim in volume.claims if claim.slot),
+        removed_node=None,
+        is_missing=False,
+        found_on=(),
+        mount_point="",
+    )
+
+
+def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
+    """Stores ``moved`` in place of ``volume``, and of a record that its node has already. Returns it."""
+    tx.delete(volume)
+    return put_volume(tx, moved)
+
+
+def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
+    """Makes the slots that keep data in ``volume`` use the volume of that name which another node has already. If
+    the former node is gone, its tasks are given up, so that the next ones need not wait for them."""
+    moved = relocated(volume, node_id)
+    if is_gone(tx.view, volume.node_id):
+        _give_up_tasks(tx, volume, moved.claims)
+    found = tx.view.volumes.get(moved.id) or Volume(id=moved.id, spec=volume.spec, node_id=node_id)
+    others = (other for other in found.claims if not any(is_same_slot(other, claim) for claim in moved.claims))
+    found = replace(found, claims=(*others, *moved.claims))
+    if staying := tuple(claim for claim in volume.claims if not claim.slot):
+        tx.update(replace(volume, claims=staying))
+        put_volume(tx, found)
+    elif not volume.uid or (found.uid and copies_of(tx.view, found)):
+        move_record(tx, volume, found)  # a volume with copies of its own keeps its identity, and so them
+    else:
+        move_record(tx, volume, _merged(moved if is_same_data else _with_files_of(tx, moved, found), found))
+
+
+def with_other_data(tx: Transaction, volume: Volume) -> Volume:
+    """The record of a volume whose data a user has chosen. Its earlier backups stay, but no recovery takes one."""
+    can_mark = tx.can_store(features.REPLACED_VOLUMES)
+    return replace(volume, replacement=Replacement(at=tx.now)) if can_mark else volume
+
+
+def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
+    """What was known of the former files does not hold for other ones."""
+    return replace(
+        with_other_data(tx, moved),
+        restore=found.restore,
+        is_labelled=found.is_labelled,
+        is_shadowed=found.is_shadowed,
+        exceeded_pause=found.exceeded_pause,
+        unprotected=found.unprotected,
+    )
+
+
+def _merged(moved: Volume, found: Volume) -> Volume:
+    """Keeps how the volume was created on its new node, and a later epoch that it has there."""
+    settings = found.settings
+    if settings == VolumeSettings():
+        settings = moved.settings
+    elif moved.settings.is_synchronous and settings.size_bytes:
+        settings = replace(settings, standby=1, is_synchronous=True)
+    return replace(
+        moved,
+        spec=found.spec,
+        claims=found.claims,
+        settings=settings,
+        has_data=moved.has_data or found.has_data,
+        replication=max(moved.replication, found.replication, key=lambda state: state.epoch),
+    )
+
+
+def _give_up_tasks(tx: Transaction, volume: Volume, claims: tuple[VolumeClaim, ...]) -> None:
+    for task in [task for claim in claims for task in users_of(tx.view, claim, volume.node_id)]:
+        tx.update(given_up(task, tx.now, f"the data of volume {volume.spec.name} is on another node now"))

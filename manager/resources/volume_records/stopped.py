@@ -1,0 +1,69 @@
+"""Which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
+
+from pyswarm.common.services.stop_reasons import HELD
+from pyswarm.common.types import Task, Volume, VolumeSpec
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import later_epoch_command, moved_since_restore, volume_ref
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
+from pyswarm.manager.resources.volume_records.outdated import can_set_aside, outdated_copies, outdated_paths
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+
+
+def tasks_using(view: View, volume: Volume) -> list[Task]:
+    """The tasks that mount the volume and were not seen to have ended."""
+    placed = (t for t in view.tasks.by_node(volume.node_id) if t.is_placed and not t.status.state.ended)
+    return [task for task in placed if _mounts(task, volume)]
+
+
+def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
+    """The volumes whose tasks must not run, each with the reason: an operation, or a later epoch elsewhere.
+    Outdated and removed copies are among them, without claims."""
+    stops = ((view.volumes.get(volume_id), op) for op in view.operations.values() for volume_id in op.stops)
+    found = [(v, f"{HELD}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]
+    for volume in view.volumes.values():
+        if volume.replication.newer_node_id and (node := view.nodes.get(volume.replication.newer_node_id)):
+            name, hostname = volume.spec.name, node.description.hostname
+            remedy = f"continue there with '{later_epoch_command(view, volume)}'"
+            found.append((volume, f"{HELD}failover of volume {name}, as {hostname} has a newer copy: {remedy}"))
+    for volume, copy in outdated_copies(view):
+        if can_set_aside(view, volume, copy):
+            reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
+            found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
+    for path, node_id in sorted(outdated_paths(view)):
+        remedy = f"use what is there with 'pyswarm volume adopt {on_host(node_id, path)}'"
+        reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
+        found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
+    for volume, backup in moved_since_restore(view):
+        found.append((volume, f"{HELD}failover of {volume.spec.name}, {_later_host(view, volume, backup)}"))
+    for removed in view.cluster.removed_standbys if view.cluster is not None else ():
+        if not is_gone(view, removed.node_id):
+            reason = f"{HELD}removal of the former standby of volume {removed.name}"
+            found.append((Volume(id="", spec=VolumeSpec(name=removed.name), node_id=removed.node_id), reason))
+    return found
+
+
+def _later_host(view: View, volume: Volume, backup: Backup) -> str:
+    ref, hostname = volume_ref(view, volume), backup.spec.hostname
+    if any(not node.status.is_away for node in view.nodes.named(hostname)):
+        command = f"pyswarm volume adopt {on_host(hostname, volume.spec.name)}"
+    else:
+        command = f"pyswarm volume restore --replace {backup.original_id} {ref}"
+    return (
+        f"as {hostname} has had it since the backup of the swarm: continue with that data by '{command}', or keep "
+        f"the earlier data with 'pyswarm volume adopt {ref}'"
+    )
+
+
+def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:
+    """Why a task must wait, if it has data in one of these volumes or would mount one on that node; else empty."""
+    for volume, reason in stopped:
+        has_data = task.slot and any((c.service_id, c.slot) == (task.service_id, task.slot) for c in volume.claims)
+        if (has_data or node_id == volume.node_id) and _mounts(task, volume):
+            return reason
+    return ""
+
+
+def _mounts(task: Task, volume: Volume) -> bool:
+    return any(spec.name == volume.spec.name for spec in named_volumes(task))

@@ -1,0 +1,127 @@
+"""Relates a volume to the removed one whose place it takes, so that a swarm which is restored from before the
+removal recognizes it. Pure.
+
+A ``uid`` is read as a lineage, a generation and a random rest. A successor keeps the lineage and counts on. So all
+that has its ``uid`` says whose successor it is: its volume, its standby and its backups.
+"""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.ids import ID_LENGTH, base36, new_id
+from pyswarm.common.types import Task, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.volume import RemovedVolume
+from pyswarm.common.volumes.epochs import epoch_label
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
+from pyswarm.manager.resources.volume_records.locations import follows_by_name, follows_data
+
+_LINEAGE_CHARS, _GENERATION_CHARS = 12, 4
+_GENERATIONS: int = 36**_GENERATION_CHARS
+#: Above the 0 to which ``continue_as`` resets a record, so that a successor on another node is a later epoch.
+FIRST_EPOCH = 1
+
+
+def successor_uid(uid: str) -> str:
+    """A new one on each call."""
+    generation = base36((_generation(uid) + 1) % _GENERATIONS, _GENERATION_CHARS)
+    return _lineage(uid) + generation + new_id()[_LINEAGE_CHARS + _GENERATION_CHARS :]
+
+
+def succeeds(uid: str, earlier: str) -> bool:
+    """Whether ``uid`` is that of a successor of ``earlier``, or of one of its successors."""
+    if len(uid) != ID_LENGTH or not (uid.isascii() and uid.isalnum()) or _lineage(uid) != _lineage(earlier):
+        return False
+    return 0 < (_generation(uid) - _generation(earlier)) % _GENERATIONS < _GENERATIONS // 2
+
+
+def _lineage(uid: str) -> str:
+    return uid[:_LINEAGE_CHARS].ljust(_LINEAGE_CHARS, "0")
+
+
+def _generation(uid: str) -> int:
+    return int(uid[_LINEAGE_CHARS : _LINEAGE_CHARS + _GENERATION_CHARS] or "0", 36)
+
+
+def _removed(view: View, name: str) -> list[RemovedVolume]:
+    """Those of that name, the last one first."""
+    return [each for each in reversed(view.cluster.removed_volumes if view.cluster else ()) if each.name == name]
+
+
+def _vacancies(view: View, name: str) -> list[RemovedVolume]:
+    """The removed volumes of that name whose place no volume has taken, the last one first."""
+    taken = {_lineage(volume.uid) for volume in view.volumes.named(name)}
+    return [each for each in _removed(view, name) if _lineage(each.uid) not in taken]
+
+
+def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
+    """The removed volume that the task would have used."""
+    if not follows_data(task, view.services.get):
+        return None
+    found = _vacancies(view, name)
+    own = [each for each in found if any((c.service_name, c.slot) == _slot(task) for c in each.claims)]
+    return next(iter(own or (found if follows_by_name(view.services.get(task.service_id)) else ())), None)
+
+
+def _slot(task: Task) -> tuple[str, int]:
+    return task.service_name, task.slot
+
+
+def as_successor(volume: Volume, removed_uid: str) -> Volume:
+    """The record of a new volume that takes the place of a removed one."""
+    return replace(volume, uid=successor_uid(removed_uid), replication=Replication(epoch=FIRST_EPOCH))
+
+
+def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
+    """The volume that a restore makes under the name of a removed one. With that one's backup it is its next
+    epoch. In a stack, other data makes it its successor."""
+    name, removed = volume.spec.name, _vacancies(view, volume.spec.name)
+    if backup is None or backup.spec.name != name:
+        is_successor = removed and STACK_LABEL in volume.spec.labels
+        return replace(volume, uid=successor_uid(removed[0].uid)) if is_successor else volume
+    uid = backup.repository.volume_id
+    if (same := next((each for each in removed if _lineage(each.uid) == _lineage(uid)), None)) is None:
+        return volume
+    spec = replace(volume.spec, labels=volume.spec.labels | epoch_label(uid, same.epoch + 1, name))
+    return replace(volume, spec=spec, replication=Replication(epoch=same.epoch + 1))
+
+
+def succeeded_by(view: View, uid: str, name: str) -> Volume | None:
+    """The ``outdated_record``, unless that has a synchronous standby: it says which host may write, so only the
+    reports of DRBD's hosts may reset it."""
+    found = outdated_record(view, uid, name)
+    return None if found is None or found.is_on_drbd else found
+
+
+def outdated_record(view: View, uid: str, name: str) -> Volume | None:
+    """The volume that a restored swarm still has on record, although the one with that ``uid`` has taken its
+    place. No other record can be outdated like this, so a node cannot change the identity of any other."""
+    restored_at = view.cluster.restored_at if view.cluster is not None else None
+    if restored_at is None:
+        return None
+    named = [volume for volume in view.volumes.named(name) if volume.spec.name == name]
+    found = next((each for each in named if each.created_at < restored_at and succeeds(uid, each.uid)), None)
+    known = [each.uid for each in named] + [each.uid for each in _removed(view, name)]
+    is_known = any(each == uid or succeeds(each, uid) for each in known)
+    return None if is_known else found
+
+
+def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
+    """The ``uid`` and name of each successor whose backup is the newest copy of a lost volume."""
+    for backup in view.backups.values():
+        volume = succeeded_by(view, backup.repository.volume_id, backup.spec.name)
+        if volume is None or not is_lost(view, volume) or volume.is_superseded(backup.fresh_at):
+            continue
+        if backup.is_good and all(copy.at < backup.fresh_at for copy in copies_of(view, volume)):
+            yield backup.repository.volume_id, backup.spec.name
+
+
+def continue_as(uid: str, name: str, tx: Transaction) -> None:
+    """Gives the record that is ``succeeded_by`` a volume that one's identity. Its epoch and its standby are then
+    learnt from the nodes, as those of any volume after a restore of the swarm."""
+    if (volume := succeeded_by(tx.view, uid, name)) is not None:
+        tx.update(replace(volume, uid=uid, replication=Replication(), replacement=None))

@@ -1,0 +1,45 @@
+"""Finds the volumes that one task writes, whose copies are of use only if they show the same moment. Pure."""
+
+from collections.abc import Callable, Hashable, Iterable, Iterator
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Service, Volume
+from pyswarm.manager.resources.volume_records.groups import View, next_task
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
+
+
+def writers_of(view: View, volume: Volume) -> Iterator[Hashable]:
+    """Stands for each slot that writes the volume. A removed service counts, as it may be deployed again."""
+    for claim in volume.claims:
+        service = view.services.get(claim.service_id)
+        if service is None or _writes(service, claim.slot, volume):
+            yield claim.service_id, claim.service_name, claim.slot or volume.node_id
+
+
+def _writes(service: Service, slot: int, volume: Volume) -> bool:
+    task = with_image_volumes([volume], next_task(service, slot, volume.node_id))
+    container = task.spec.container_spec
+    writable = replace(container, mounts=tuple(mount for mount in container.mounts if not mount.read_only))
+    written = named_volumes(replace(task, spec=replace(task.spec, container_spec=writable)))
+    return any(spec.name == volume.spec.name for spec in written)
+
+
+def joined(volumes: Iterable[Volume], keys_of: Callable[[Volume], Iterable[Hashable]]) -> list[list[Volume]]:
+    """Divides volumes into those that share a key, directly or through others. Each list is sorted by name."""
+    keys = {volume.id: (volume, list(keys_of(volume))) for volume in volumes}
+    sharing: dict[Hashable, list[str]] = {}
+    for volume_id, (_, own) in keys.items():
+        for key in own:
+            sharing.setdefault(key, []).append(volume_id)
+    parts = []
+    for first in list(keys):
+        part, unvisited = [], [first]
+        while unvisited:
+            if (found := keys.pop(unvisited.pop(), None)) is not None:
+                part.append(found[0])
+                unvisited += (other for key in found[1] for other in sharing.pop(key, ()))
+        if part:
+            parts.append(sorted(part, key=lambda volume: volume.spec.name))
+    return parts

@@ -1,0 +1,228 @@
+"""The leader's loop that keeps the list of backups and the stores in agreement."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
+from functools import partial
+
+from pyswarm.common.backupstores.requests import Request
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import Cluster, Node, NodeState
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
+from pyswarm.manager.resources.volume_records.copies import newest_copy
+from pyswarm.manager.volume_data.backups import records, rejoin
+from pyswarm.manager.volume_data.backups.inventory import Inventory, Send
+from pyswarm.manager.volume_data.backups.records import Place
+from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
+from pyswarm.manager.volume_data.backupstores.choice import stores_of
+
+log = get_logger("backups")
+
+#: How often a store that has backups is read again.
+SCAN_INTERVAL_S = 3600.0
+FIRST_RETRY_S, LONGEST_RETRY_S = 1.0, 300.0
+#: How long ``wait_until_read`` waits.
+READ_TIMEOUT_S = 8.0
+#: Recoveries do without a store that has not answered for so long.
+SILENT_TIMEOUT_S = 25.0
+_POLL_S = 0.1
+#: A new leader asks all nodes. This many of those that have no known backup are asked at once.
+_MAX_SEARCHES = 8
+
+
+#: ``BackupCatalog.wait_until_read``.
+StoresRead = Callable[[str], Awaitable[None]]
+
+
+class _Target:
+    """One store, and when it is read next."""
+
+    def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
+        self._clock = clock
+        self._send = send
+        self.inventory = Inventory(place, store, clock, self._request)
+        self.tasks = TaskGroupOwner("backup-catalog")
+        self.is_due = asyncio.Event()
+        self.was_tried = False
+        self.scan_at_s = 0.0
+        #: When the request began that has not been answered yet.
+        self._asked_s: float | None = None
+
+    def rescan(self) -> None:
+        self.scan_at_s = 0.0
+        self.was_tried = False
+        self.is_due.set()
+
+    def is_being_read(self) -> bool:
+        is_silent = self._asked_s is not None and self._clock.monotonic() - self._asked_s >= SILENT_TIMEOUT_S
+        return not self.was_tried and not is_silent
+
+    async def _request(self, repository: Repository, request: Request, body: bytes) -> bytes:
+        self._asked_s = self._clock.monotonic()
+        try:
+            return await self._send(repository, request, body)
+        finally:
+            self._asked_s = None
+
+
+class BackupCatalog(StoreLoop):
+    """Reads each store when this manager begins to lead, when the store appears or returns, and every hour. In
+    between it writes the records of backups that change."""
+
+    name = "backup-catalog"
+
+    def __init__(self, store: Store, clock: Clock, send: Send) -> None:
+        super().__init__(store, clock)
+        self._send = send
+        self._targets: dict[Place, _Target] = {}
+        self._searches = asyncio.Semaphore(_MAX_SEARCHES)
+        self._is_due = False
+        self._has_ended = False
+
+    async def run(self) -> None:
+        self._has_ended = False
+        try:
+            await super().run()
+        finally:
+            self._has_ended = True
+            await self._stop(set(self._targets))
+
+    async def wait_until_read(self, lost_id: str = "") -> None:
+        """Returns once each store has been read, has failed or is silent, so that no recovery picks an older
+        backup than there is. The failover of node ``lost_id`` does not wait if it needs only standbys. Raises
+        Unavailable if it takes long, and NotLeader."""
+        end_s = self.clock.monotonic() + READ_TIMEOUT_S
+        while self._unread(_places(self.store.view) - {Place(node_id=lost_id)}):
+            if lost_id and not _needs_backups(self.store.view, lost_id):
+                return
+            if self._has_ended:
+                raise NotLeader
+            if self.clock.monotonic() >= end_s:
+                raise Unavailable("the managers are still looking for backups in the stores: try again shortly")
+            await self.clock.sleep(_POLL_S)
+
+    def _unread(self, places: set[Place]) -> bool:
+        return any(place not in self._targets or self._targets[place].is_being_read() for place in places)
+
+    async def begin(self, view: View) -> None:
+        await self._stop(set(self._targets))
+        self._is_due = True
+
+    def handle(self, event: Event) -> None:
+        obj, old = event.obj, event.old
+        if isinstance(obj, Backup):
+            if (target := self._targets.get(records.place_of(obj.repository))) is not None:
+                target.is_due.set()
+            else:
+                self._is_due = True
+        elif isinstance(obj, Cluster):
+            self._is_due = True
+            before = old.backup_stores.stores if isinstance(old, Cluster) else ()
+            for store in set(obj.backup_stores.stores).difference(before):
+                self._rescan(Place(store=store.name))
+        elif isinstance(obj, Node):
+            if not isinstance(old, Node) or event.new is None:
+                self._is_due = True
+            elif old.status.state != obj.status.state or read_by(old.description) != read_by(obj.description):
+                self._is_due = True
+                if obj.status.state is NodeState.READY:
+                    self._rescan(Place(node_id=obj.id))
+
+    def _rescan(self, place: Place) -> None:
+        if (target := self._targets.get(place)) is not None:
+            target.rescan()
+
+    async def tick(self) -> None:
+        if not stores_of(self.store.view).recovery_key:
+            if self.store.view.cluster is None or not self.store.can_store(features.VOLUME_JOBS):
+                return
+            await ensure_recovery_key(self.store)
+        if not self._is_due:
+            return
+        self._is_due = False
+        places = _places(self.store.view)
+        gone = self._targets.keys() - places
+        await self._stop(gone)
+        for place in places - self._targets.keys():
+            target = self._targets[place] = _Target(place, self.store, self.clock, self._send)
+            target.tasks.spawn(self._keep_current(place, target), place.store or place.node_id)
+        # A host may have joined again before its former node was seen to be gone.
+        for backup in rejoin.stranded_backups(self.store.view) if gone else ():
+            for node in self.store.view.nodes.values():
+                if rejoin.may_have_brought(node, backup):
+                    self._rescan(Place(node_id=node.id))
+        for place, operation_ids in records.awaiting_records(self.store.view).items():
+            if place not in places:
+                await self._finish(operation_ids, "its store is gone or down")
+
+    async def _stop(self, places: set[Place]) -> None:
+        for place in places:
+            await self._targets.pop(place).tasks.stop()
+
+    async def _keep_current(self, place: Place, target: _Target) -> None:
+        retry_s = FIRST_RETRY_S
+        while True:
+            target.is_due.clear()
+            wait_s: float | None = 0.0
+            try:
+                await self._update(place, target)
+                retry_s = FIRST_RETRY_S
+                if target.scan_at_s:  # or else it was asked for meanwhile
+                    target.was_tried = True
+                    has_backups = place.store or target.inventory.backups()
+                    wait_s = max(target.scan_at_s - self.clock.monotonic(), 0) if has_backups else None
+            except PyswarmError as exc:
+                if retry_s == LONGEST_RETRY_S:
+                    store = place.store or place.node_id
+                    log.warning("cannot read or write the records of backups", store=store, reason=str(exc))
+                retry_s, wait_s = min(2 * retry_s, LONGEST_RETRY_S), retry_s
+                target.was_tried = True
+            await wait_at_most(target.is_due, self.clock, wait_s)
+
+    async def _update(self, place: Place, target: _Target) -> None:
+        waiting = records.awaiting_records(self.store.view).get(place, ())
+        try:
+            if self.clock.monotonic() >= target.scan_at_s:
+                await self._scan(place, target)
+            await target.inventory.write_records()
+        except (NotLeader, OutcomeUnknown):
+            raise
+        except PyswarmError as exc:
+            await self._finish(waiting, str(exc))
+            raise
+        await self._finish(waiting, "")
+
+    async def _scan(self, place: Place, target: _Target) -> None:
+        target.scan_at_s = self.clock.monotonic() + SCAN_INTERVAL_S
+        try:
+            async with nullcontext() if place.store or target.inventory.backups() else self._searches:
+                await target.inventory.scan()
+        except PyswarmError:
+            target.scan_at_s = 0.0
+            raise
+
+    async def _finish(self, operation_ids: Sequence[str], error: str) -> None:
+        if operation_ids:
+            await self.store.update(partial(records.finish, operation_ids, error), reason="backup recorded")
+
+
+def _needs_backups(view: View, node_id: str) -> bool:
+    """Whether the node has a volume whose newest copy elsewhere is not a standby."""
+    copies = (newest_copy(view, each, node_id) for each in view.volumes.values() if each.node_id == node_id)
+    return any(copy is None or copy.backup is not None for copy in copies)
+
+
+def _places(view: View) -> set[Place]:
+    """The stores that can be asked now."""
+    up = (node for node in view.nodes.values() if node.status.state in (NodeState.READY, NodeState.DISCONNECTED))
+    return {
+        *(Place(store=store.name) for store in stores_of(view).stores),
+        *(Place(node_id=node.id) for node in up if read_by(node.description) >= features.VOLUME_JOBS),
+    }

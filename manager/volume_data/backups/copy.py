@@ -1,0 +1,117 @@
+"""The operation that copies backups from the disk of one node to that of another. Pure.
+
+A manager's node runs restic for it, so that no further worker learns a repository's password.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.text import one_line
+from pyswarm.common.types.backup import Backup, BackupState, CopyOrder
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.redundancy import Batch, lock_of
+from pyswarm.manager.volume_data.backupstores import grant
+from pyswarm.manager.volume_data.backupstores.choice import keeps_backups
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.proto import jobs as actions
+
+_COPYING = "copying backups"
+_MAX_ERROR_CHARS = 400
+
+
+class _Data(records.RepositoryUser, frozen=True, kw_only=True):
+    target: Repository
+    node_id: str
+    backups: tuple[Backup, ...]
+    #: The one at which the copy has failed, for ``damage.doubted_by``.
+    backup: Backup | None = None
+
+
+def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
+    """Starts a copy. No other operation may be using the volume's backups."""
+    newest, target = batch.backups[0], batch.target
+    spec = OperationSpec(
+        kind=records.COPY,
+        name=f"backups of {newest.spec.name} to {name_of_node(tx.view, target.node_id)}",
+        labels=newest.spec.labels,
+        volumes=(lock_of(target.volume_id), lock_of(target.volume_id, target.node_id)),
+        parent=parent,
+    )
+    node_id = _copier(tx.view, (newest.repository.node_id, target.node_id))
+    data = _Data(repository=newest.repository, target=target, node_id=node_id, backups=tuple(batch.backups))
+    return steps.begin(tx, spec, data, _COPYING if records.in_repository(tx.view, target) else records.CREATING)
+
+
+def _copier(view: View, ends: Sequence[str]) -> str:
+    """If it has one of the repositories, the data crosses the network less often."""
+    working = [node.id for node in view.nodes.managers() if keeps_backups(node)]
+    if not working:
+        raise FailedPrecondition("no manager's node is ready to copy backups: check them with 'pyswarm node ls'")
+    return min(working, key=lambda node_id: (node_id not in ends, node_id))
+
+
+def next_step(view: View, op: Operation) -> Run:
+    """A new repository is created in a step of its own, for which the volume's backups wait."""
+    data = steps.data_of(op, _Data)
+    order = CopyOrder(
+        source=grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id),
+        target=grant(view, data.target, data.node_id, RepositoryAccess.APPEND, op.id),
+        snapshot_ids=tuple(backup.snapshot.id for backup in data.backups) if op.step == _COPYING else (),
+    )
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        result = steps.result_of(actions.COPY_BACKUPS, results[0])
+        if op.step == records.CREATING and not result.error:
+            return steps.advanced(op, _COPYING)
+        for backup in data.backups:
+            if (snapshot_id := result.snapshot_ids.get(backup.snapshot.id)) is not None:
+                _record(tx, backup, data.target, snapshot_id)
+        left = [backup for backup in data.backups if backup.snapshot.id not in result.snapshot_ids]
+        if not left:
+            return steps.completed(op)
+        # A removed copy has the target pruned, which frees what was written in vain.
+        tx.create(records.dropped(_copy_of(left[0], data.target, left[0].snapshot.id)))
+        error = one_line(result.error, _MAX_ERROR_CHARS) or "no matching ID found for a snapshot"
+        return steps.aborted(steps.advanced(op, op.step, replace(data, backup=left[0])), error)
+
+    return Run([Order.of(data.node_id, actions.COPY_BACKUPS, order)], then)
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """The next copy continues with what this one has written."""
+    return ()
+
+
+def _record(tx: Transaction, source: Backup, target: Repository, snapshot_id: str) -> None:
+    # The removal of a second record would delete the snapshot of the first.
+    if any(each.snapshot.id == snapshot_id for each in records.in_repository(tx.view, target)):
+        return
+    present = tx.view.backups.get(source.id)
+    copy = _copy_of(present or source, target, snapshot_id)
+    tx.create(copy if records.all_copies(tx.view, source) else records.dropped(copy))
+
+
+def _copy_of(backup: Backup, target: Repository, snapshot_id: str) -> Backup:
+    """All that is not about its repository stays as it is."""
+    return replace(
+        backup,
+        id=new_id(),
+        copy_of=backup.original_id,
+        repository=target,
+        snapshot=replace(backup.snapshot, id=snapshot_id),
+        state=BackupState.GOOD,
+        is_removed=False,
+        is_dropped=False,
+        is_repository_damaged=False,
+        verified_at=None,
+        checked_at=None,
+        checked_parts=0,
+    )

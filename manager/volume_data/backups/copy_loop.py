@@ -1,0 +1,84 @@
+"""The leader's loop that keeps each backup on two hosts, unless it is in an S3 store."""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.errors import FailedPrecondition, LimitReached, Unavailable
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.volume_data.backups import copy, records, redundancy
+from pyswarm.manager.volume_data.backups.catalog import StoresRead
+
+log = get_logger("backups")
+
+CHECK_INTERVAL_S = 30.0
+
+
+class CopyLoop(StoreLoop):
+    """It waits for ``stores_read``, as a restored swarm lists copies that no longer exist."""
+
+    name = "backup-copies"
+
+    def __init__(self, store: Store, clock: Clock, stores_read: StoresRead) -> None:
+        super().__init__(store, clock)
+        self._stores_read = stores_read
+        self._check_at_s = 0.0
+
+    async def begin(self, view: View) -> None:
+        self._check_at_s = 0.0
+
+    def handle(self, event: Event) -> None:
+        if isinstance(event.new, Backup) or (isinstance(event.new, Operation) and event.new.state.ended):
+            self._check_at_s = 0.0
+
+    async def tick(self) -> None:
+        if not len(self.store.view.backups):
+            return
+        if self.clock.monotonic() >= self._check_at_s:
+            self._check_at_s = self.clock.monotonic() + CHECK_INTERVAL_S
+            try:
+                await self._check()
+            except (FailedPrecondition, LimitReached, Unavailable) as exc:
+                log.info("the copying of backups has to wait", reason=str(exc))
+        self.wake_in(self._check_at_s - self.clock.monotonic())
+
+    async def _check(self) -> None:
+        store = self.store
+        if not store.can_store(features.BACKUP_COPIES):
+            return
+        if any(_outdated(store.view)):
+            await store.update(_refresh, reason="unchanged volume")
+        if any(redundancy.surplus_copies(store.view)):
+            await self._stores_read("")
+            await store.update(_drop_surplus, reason="surplus copies of backups")
+        if redundancy.due_batch(store.view, timestamp(self.clock.now())) is not None:
+            await self._stores_read("")
+            await store.update(_begin_copy, reason="copy of backups")
+
+
+def _outdated(view: View) -> Iterator[Backup]:
+    """The copies that have to learn from another one that their volume has not changed since."""
+    for copies in records.by_original(records.listed(view)).values():
+        latest = max((each.unchanged_at for each in copies if each.unchanged_at is not None), default=None)
+        yield from (replace(each, unchanged_at=latest) for each in copies if each.unchanged_at != latest)
+
+
+def _refresh(tx: Transaction) -> None:
+    for backup in list(_outdated(tx.view))[:MAX_CHANGES]:
+        tx.update(backup)
+
+
+def _drop_surplus(tx: Transaction) -> None:
+    for backup in list(redundancy.surplus_copies(tx.view))[:MAX_CHANGES]:
+        tx.update(records.dropped(backup))
+
+
+def _begin_copy(tx: Transaction) -> None:
+    if (batch := redundancy.due_batch(tx.view, tx.now)) is not None:
+        copy.begin(tx, batch)

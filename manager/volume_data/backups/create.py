@@ -1,0 +1,383 @@
+"""The operation that backs up a volume, or several as a set. Pure."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import FailedPrecondition, PyswarmError
+from pyswarm.common.ids import new_id
+from pyswarm.common.text import abridged, one_line
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import (
+    Backup,
+    BackupOrder,
+    BackupResult,
+    BackupSetOrder,
+    BackupSetResult,
+    BackupSpec,
+    Snapshot,
+    Survey,
+)
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import defaults, records, sets
+from pyswarm.manager.volume_data.backupstores import choose_repository, grant
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.proto import jobs as actions
+
+MAX_BACKUPS_PER_VOLUME = 1000
+_PREPARING, _CAPTURING, _COPYING, _RECORDING = "choosing a store", "capturing", "copying", "writing the record"
+#: Unpausing takes a moment too, which the limits of default backups include.
+_UNPAUSE_S = 0.25
+_MAX_ERROR_CHARS = 400
+_MAX_NAMED = 3
+_KEY_REMINDER = (
+    "without this swarm, only its recovery key opens the backup: keep the output of 'pyswarm backup key' elsewhere"
+)
+
+
+class _Data(records.RepositoryUser, frozen=True, kw_only=True):
+    """One volume. The first of a set has the ``others``, and what concerns all."""
+
+    node_id: str
+    spec: BackupSpec
+    store_name: str
+    max_pause_s: float
+    is_scheduled: bool
+    #: Only for the default schedule.
+    survey: Survey | None = None
+    #: Nodes of release 0.3 answer with the snapshot alone.
+    reports_pause: bool = False
+    others: tuple["_Data", ...] = ()
+    #: Only for the members of a set: the volume's survey, and the ID of the backup that has its fingerprint.
+    member_survey: Survey | None = None
+    unchanged_id: str = ""
+    #: By name, why volumes have dropped out of the set.
+    errors: dict[str, str] = {}
+    #: Only for the backups of a project, whose IDs are told before they are stored.
+    backup_id: str = ""
+
+    @property
+    def members(self) -> list["_Data"]:
+        return [replace(self, others=(), errors={}), *self.others]
+
+    @property
+    def volume_id(self) -> str:
+        return volume_id(self.node_id, self.spec.name)
+
+
+def begin(
+    tx: Transaction,
+    volume: Volume,
+    *,
+    max_pause_s: float,
+    store_name: str = "",
+    is_scheduled: bool = False,
+    survey: Survey | None = None,
+) -> Operation:
+    """Starts a backup. Whatever else is wrong fails the operation, so that a schedule's failures are seen.
+    With a ``survey`` it is one of the default schedule."""
+    data = replace(_data_for(tx, volume, max_pause_s), is_scheduled=is_scheduled, survey=survey)
+    return _begin(tx, [volume], replace(data, store_name=store_name or data.store_name))
+
+
+def begin_set(tx: Transaction, members: Sequence[sets.Member], max_pause_s: float) -> Operation:
+    """Starts the scheduled backups of volumes of one node. One that fails holds up no other."""
+    first, *others = (
+        replace(
+            _data_for(tx, each.volume, max_pause_s),
+            survey=each.survey if each.is_default else None,
+            member_survey=each.survey,
+            unchanged_id=each.unchanged.id if each.unchanged is not None else "",
+        )
+        for each in members
+    )
+    return _begin(tx, [each.volume for each in members], replace(first, others=tuple(others)))
+
+
+def begin_for_project(
+    tx: Transaction, members: Sequence[sets.Member], max_pause_s: float, store_name: str, about: OperationSpec
+) -> Operation:
+    """Starts the backups of volumes of one node, which are captured all or not at all. From then on the
+    operation's result has their IDs. ``about`` has the labels, and says whether a deployment follows."""
+    first, *others = (
+        replace(
+            _data_for(tx, each.volume, max_pause_s),
+            store_name=store_name or each.volume.settings.backup_to,
+            is_scheduled=False,
+            member_survey=each.survey,
+            unchanged_id=each.unchanged.id if each.unchanged is not None else "",
+            backup_id=new_id(),
+        )
+        for each in members
+    )
+    data = replace(first, others=tuple(others))
+    spec = replace(
+        _spec_of([each.volume for each in members], data),
+        labels=about.labels,
+        is_for_deployment=about.is_for_deployment,
+        # What could follow a deployment at once before there were such backups still can.
+        is_preemptible=about.is_for_deployment,
+    )
+    return steps.begin(tx, spec, data, _PREPARING)
+
+
+def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
+    if not volume.uid:
+        tx.update(volume := replace(volume, uid=new_id()))
+    spec = BackupSpec(
+        name=volume.spec.name,
+        hostname=hostname_of(tx.view, volume),
+        labels={key: text for key, text in volume.spec.labels.items() if key in (STACK_LABEL, FILE_LABEL)},
+        settings=volume.settings,
+        image_mount=volume.spec.image_mount,
+    )
+    node = tx.view.nodes.get(volume.node_id)
+    return _Data(
+        repository=Repository(volume_id=volume.uid),
+        node_id=volume.node_id,
+        spec=spec,
+        store_name=volume.settings.backup_to,
+        max_pause_s=max_pause_s,
+        is_scheduled=True,
+        reports_pause=node is not None and read_by(node.description) >= features.DEFAULT_BACKUPS,
+    )
+
+
+def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation:
+    return steps.begin(tx, _spec_of(volumes, data), data, _PREPARING)
+
+
+def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
+    members = data.members
+    return OperationSpec(
+        kind=records.BACKUP,
+        name=on_host(data.spec.hostname, abridged([each.spec.name for each in members], _MAX_NAMED)),
+        # Users who are limited to a stack must not learn of the volumes of another.
+        labels=data.spec.labels if all(each.spec.labels == data.spec.labels for each in members) else {},
+        volumes=tuple(volume.id for volume in volumes),
+        is_preemptible=any(each.survey is not None for each in members),
+    )
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """Chooses the repositories, and then has the volumes' node write to them."""
+    data = steps.data_of(op, _Data)
+    if op.step == _PREPARING:
+        return records.wait_for_pruning(view, op) or Run((), lambda tx, _results: _prepared(tx.view, op, data))
+    if op.is_committed:
+        return Wait("the backup store")  # the catalog ends the operation
+
+    def access(member: _Data) -> RepositoryGrant:
+        return grant(view, member.repository, data.node_id, RepositoryAccess.APPEND, op.id)
+
+    max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if op.spec.is_preemptible else data.max_pause_s
+    stored = filter(None, (view.volumes.get(each.volume_id) for each in data.members))
+    mount_points = {volume.spec.name: volume.mount_point for volume in stored if volume.mount_point}
+    if data.member_survey is None:
+        order = BackupOrder(
+            volume=data.spec.name,
+            grant=access(data),
+            max_pause_s=max_pause_s,
+            reports_pause=data.reports_pause,
+            mount_point=mount_points.get(data.spec.name, ""),
+        )
+        job = Order.of(data.node_id, actions.CREATE_BACKUP, order)
+        return Run([job], lambda tx, results: _copied(tx, op, data, results[0]))
+    unchanged = ((each.spec.name, view.backups.get(each.unchanged_id)) for each in data.members)
+    together = BackupSetOrder(
+        grants={each.spec.name: access(each) for each in data.members},
+        max_pause_s=max_pause_s,
+        fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
+        is_captured=bool(op.result),
+        mount_points=mount_points,
+    )
+    if op.step == _CAPTURING:
+        return Run(
+            [Order.of(data.node_id, actions.CAPTURE_VOLUMES, together)],
+            lambda tx, results: _captured(tx.view, op, data, steps.result_of(actions.CAPTURE_VOLUMES, results[0])),
+        )
+    return Run(
+        [Order.of(data.node_id, actions.CREATE_BACKUP_SET, together)],
+        lambda tx, results: _set_copied(tx, op, data, steps.result_of(actions.CREATE_BACKUP_SET, results[0])),
+    )
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """The job cleans up its node, and the next pruning the repository."""
+    return ()
+
+
+def _prepared(view: View, op: Operation, data: _Data) -> Operation:
+    backups, members, errors, warnings = (
+        records.by_volume(records.distinct(view, records.listed(view))),
+        [],
+        {},
+        list[str](),
+    )
+    for member in data.members:
+        try:
+            repository, notes = _repository_for(view, member, backups.get(member.repository.volume_id, []))
+        except PyswarmError as exc:
+            if not data.others or data.backup_id:
+                raise
+            errors[member.spec.name] = str(exc)
+        else:
+            members.append(replace(member, repository=repository))
+            warnings += notes
+    return _copying(replace(op, warnings=tuple(dict.fromkeys(filter(None, warnings)))), data, members, errors)
+
+
+def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple[Repository, list[str]]:
+    if len(earlier) >= MAX_BACKUPS_PER_VOLUME:
+        raise FailedPrecondition(
+            f"volume {data.spec.name} has {len(earlier)} backups, which is the limit: "
+            "remove some with 'pyswarm backup rm'"
+        )
+    uid, previous = data.repository.volume_id, earlier[-1] if earlier else None
+    size_bytes = data.survey.size_bytes if data.survey is not None else 0
+    repository, _, warning = choose_repository(view, uid, data.node_id, data.store_name, previous, size_bytes)
+    # 'backup store add' shows the key. Without a store, nothing else would.
+    reminder = _KEY_REMINDER if not earlier and not repository.store else ""
+    return records.writable(view, repository), [warning, reminder]
+
+
+def _copying(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[str, str]) -> Operation:
+    """The operation as it goes on with these members."""
+    if not members:
+        return _failed(op, data, errors)
+    step = _CAPTURING if data.backup_id else _COPYING
+    return steps.advanced(op, step, replace(members[0], others=tuple(members[1:]), errors=errors))
+
+
+def _captured(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+    if result.errors:
+        return _failed(op, data, result.errors)
+    ids = (
+        view.backups.find(each.unchanged_id).original_id if each.spec.name in result.unchanged else each.backup_id
+        for each in data.members
+    )
+    return steps.advanced(op, _COPYING, result=" ".join(ids))
+
+
+def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
+    """It counts as a failed attempt only for the volumes that got no backup."""
+    reasons = [f"{name}: {one_line(error, _MAX_ERROR_CHARS)}" for name, error in errors.items()]
+    spec = replace(op.spec, volumes=tuple(volume_id(data.node_id, name) for name in errors))
+    return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, abridged(reasons, _MAX_NAMED)))
+
+
+def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
+    if not data.reports_pause:
+        result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
+    else:
+        result = steps.decoded(answer, BackupResult)
+        if data.survey is not None:
+            before = tx.view.volumes.find(op.spec.volumes[0])
+            if (volume := defaults.after_backup(before, result, data.survey.size_bytes)) != before:
+                tx.update(volume)
+            if result.snapshot is None and (max_pause_s := defaults.max_pause_s(volume)):
+                return steps.advanced(op, _COPYING, replace(data, max_pause_s=max_pause_s))
+    if result.snapshot is None:
+        return steps.aborted(op, f"{data.spec.hostname}: {one_line(result.error, _MAX_ERROR_CHARS)}")
+    backup = _record(tx, op, data, result.snapshot, {})
+    op = replace(op, warnings=(*op.warnings, *_warnings(result, result.snapshot)))
+    return steps.advanced(op, _RECORDING, result=backup.id, is_committed=True)
+
+
+def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+    errors = data.errors | {
+        m.spec.name: result.errors[m.spec.name] for m in data.members if m.spec.name in result.errors
+    }
+    members = [each for each in data.members if each.spec.name not in errors]
+    #: For the members whose pause was too short, the limit that they have now.
+    limits_s: dict[str, float] = {}
+    for each in members:
+        if (own := result.made.get(each.spec.name)) is not None:
+            before, is_default = tx.view.volumes.find(each.volume_id), each.survey is not None
+            member = sets.Member(before, each.member_survey or Survey(), is_default)
+            if (volume := sets.after_pause(member, data.max_pause_s, own)) != before:
+                tx.update(volume)
+            if own.snapshot is None:
+                limits_s[each.spec.name] = sets.pause_limit_s(volume, is_default=is_default)
+    if not limits_s:
+        return _set_recorded(tx, op, replace(data, errors=errors), members, result)
+    errors |= {name: result.made[name].error for name, limit_s in limits_s.items() if limit_s <= data.max_pause_s}
+    left = [each for each in members if each.spec.name not in errors]
+    # The longer pause is only for the tasks that need it. The volumes of the others stay due.
+    for part in sets.divided(tx.view, [tx.view.volumes.find(each.volume_id) for each in left]):
+        names = {volume.spec.name for volume in part}
+        if longer_s := [limits_s[name] for name in names & limits_s.keys()]:
+            left = [replace(each, max_pause_s=max(longer_s)) for each in left if each.spec.name in names]
+            break
+    return _copying(op, data, left, errors)
+
+
+def _set_recorded(
+    tx: Transaction, op: Operation, data: _Data, members: Sequence[_Data], result: BackupSetResult
+) -> Operation:
+    errors, made, backup_set = dict(data.errors), [], {}
+    for each in members:
+        name, earlier = each.spec.name, tx.view.backups.get(each.unchanged_id)
+        if (own := result.made.get(name)) is not None and own.snapshot is not None:
+            made.append((each, own.snapshot))
+            backup_set[each.repository.volume_id] = op.created_at
+            op = replace(op, warnings=(*op.warnings, *(f"{name}: {w}" for w in _warnings(own, own.snapshot))))
+        elif name in result.unchanged and earlier is not None:
+            tx.update(replace(earlier, unchanged_at=op.created_at))
+            backup_set[each.repository.volume_id] = earlier.started_at
+        else:
+            errors[name] = "no backup of it was made"
+    backups = [
+        _record(tx, op, each, snapshot, backup_set if len(backup_set) > 1 else {}) for each, snapshot in made
+    ]
+    if errors:
+        return _failed(op, data, errors)
+    if not backups:
+        return steps.completed(op, op.result)
+    # The catalog ends the operation once it has written a record to the store of its first repository.
+    waiting = replace(data, repository=backups[0].repository, others=tuple(members))
+    ids = op.result or " ".join(backup.id for backup in backups)
+    return steps.advanced(op, _RECORDING, waiting, result=ids, is_committed=True)
+
+
+def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
+    if result.altered_count:
+        yield (
+            f"restic alters what is not UTF-8, so {result.altered_count} link(s) or attribute name(s) will not be "
+            f"restored as they are: {', '.join(one_line(path, _MAX_ERROR_CHARS) for path in result.altered)}"
+        )
+    if snapshot.skipped_devices:
+        yield f"{snapshot.skipped_devices} device file(s) were left out"
+
+
+def _record(
+    tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot, backup_set: dict[str, datetime]
+) -> Backup:
+    # The expiry of such a record would delete the earlier backup.
+    if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):
+        raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")
+    backup = Backup(
+        id=data.backup_id or new_id(),
+        snapshot=snapshot,
+        spec=data.spec,
+        repository=data.repository,
+        started_at=op.created_at,
+        is_scheduled=data.is_scheduled,
+        is_default=data.survey is not None,
+        fingerprint=(data.survey or data.member_survey or Survey()).fingerprint,
+        backup_set=backup_set,
+        is_for_deployment=op.spec.is_for_deployment,
+    )
+    tx.create(backup)
+    return backup

@@ -1,0 +1,96 @@
+"""Decides what the swarm's default schedule may do to a volume. Nobody has agreed to it for that volume, so it has
+limits that a volume's own schedule has not. Pure."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup, BackupResult
+from pyswarm.common.types.volume import ExceededPause, Obstacle
+from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.volume_data.backupstores.choice import choose_repository, free_bytes
+
+SHORT_PAUSE_S, LONG_PAUSE_S = 5.0, 30.0
+DAY_S = 24 * 3600
+
+
+def swarm_interval_s(view: View) -> int:
+    """``--volume-backup-every``; 0 if the swarm has no default schedule."""
+    return view.cluster.spec.pyswarm.volume_backup_every_s if view.cluster is not None else 0
+
+
+def has_own_interval(volume: Volume) -> bool:
+    """Whether its interval was set, even to 0. A mount's 0 stays in the spec, as release 0.3 has stored it."""
+    settings = volume.settings
+    is_off = settings.backups_off or settings.is_cache
+    return bool(settings.backup_every_s) or is_off or "backup-every" in volume.spec.options
+
+
+def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
+    """Whether the default schedule covers a volume with these backups. It goes on when the services are gone, or
+    their last writes would be in no backup."""
+    is_kept = bool(volume.claims) or any(backup.is_default for backup in backups)
+    return is_kept and bool(swarm_interval_s(view)) and not has_own_interval(volume)
+
+
+def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:
+    """The time between the volume's backups, by its own schedule or the default one; 0 if it has neither."""
+    if not applies(view, volume, backups):
+        return 0 if volume.settings.is_cache else volume.settings.backup_every_s
+    is_daily = max_pause_s(volume) == LONG_PAUSE_S or obstacle_of(volume) is Obstacle.BUSY
+    # A media library takes long to walk.
+    is_daily |= is_path(volume.spec.name) and volume.unprotected is Obstacle.TOO_LARGE
+    return max(swarm_interval_s(view), DAY_S if is_daily else 0)
+
+
+def max_pause_s(volume: Volume) -> float:
+    """For how long the next default backup may pause the volume's tasks."""
+    if has_snapshots(volume.settings):
+        return 0.0
+    return next((each for each in (SHORT_PAUSE_S, LONG_PAUSE_S) if each > volume.exceeded_pause.pause_s), 0.0)
+
+
+def obstacle_of(volume: Volume) -> Obstacle:
+    """The stored obstacle, unless a conversion has removed it."""
+    is_solved = volume.unprotected is Obstacle.BUSY and has_snapshots(volume.settings)
+    return Obstacle.NONE if is_solved else volume.unprotected
+
+
+def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Volume:
+    """The volume with what keeps it from a backup at this size. If its files have shrunk to a half, a pause is no
+    longer known to be in vain."""
+    if size_bytes < volume.exceeded_pause.size_bytes / 2:
+        volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)
+    if size_bytes > MAX_DEFAULT_BACKUP_BYTES:
+        return replace(volume, unprotected=Obstacle.TOO_LARGE)
+    if not _fits(view, volume, size_bytes, previous):
+        return replace(volume, unprotected=Obstacle.NO_ROOM)
+    return volume if obstacle_of(volume) is Obstacle.BUSY else replace(volume, unprotected=Obstacle.NONE)
+
+
+def _fits(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> bool:
+    # A plain volume is copied on its own host first.
+    if not volume.settings.size_bytes and free_bytes(view, volume.node_id) <= size_bytes:
+        return False
+    choice = choose_repository(view, volume.uid, volume.node_id, volume.settings.backup_to, previous, size_bytes)
+    return choice.has_room
+
+
+def after_backup(volume: Volume, result: BackupResult, size_bytes: int) -> Volume:
+    """The volume with what an attempt has shown."""
+    allowed_s = max_pause_s(volume)
+    if result.snapshot is not None:
+        return protected(volume, result.pause_s)
+    if allowed_s:
+        volume = replace(volume, exceeded_pause=ExceededPause(pause_s=allowed_s, size_bytes=size_bytes))
+    return volume if max_pause_s(volume) else replace(volume, unprotected=Obstacle.BUSY)
+
+
+def protected(volume: Volume, pause_s: float = 0.0) -> Volume:
+    """The volume once all its data is in a backup. It returns to short pauses if they would clearly have done."""
+    is_calm = max_pause_s(volume) == LONG_PAUSE_S and pause_s < SHORT_PAUSE_S / 2
+    exceeded = ExceededPause() if is_calm else volume.exceeded_pause
+    return replace(volume, exceeded_pause=exceeded, unprotected=Obstacle.NONE)

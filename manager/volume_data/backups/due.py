@@ -1,0 +1,293 @@
+"""Decides which volumes to survey, to skip and to back up. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup, Survey
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.volume import Obstacle
+from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import is_lost
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import defaults, records, sets
+from pyswarm.manager.volume_data.backups.protection import of_present_data
+from pyswarm.manager.volume_data.backups.schedule import latest_operations
+from pyswarm.manager.volume_data.backupstores.choice import free_bytes, has_other_host, stores_of
+from pyswarm.manager.volume_data.operations.steps import unfinished
+
+#: A new volume's tasks get this long to fill it, once they are healthy.
+FIRST_BACKUP_AFTER = timedelta(minutes=1)
+RETRY_BACKUP_AFTER = timedelta(minutes=10)
+#: A host that reboots is no reason to copy all its backups' volumes elsewhere.
+REPLACE_AFTER = timedelta(minutes=2)
+
+
+class Surveyed(NamedTuple):
+    """A survey, and when it was ordered."""
+
+    at: datetime
+    survey: Survey
+
+
+class Start(NamedTuple):
+    """A backup to begin. Only those of the default schedule have a ``survey``."""
+
+    volume: Volume
+    survey: Survey | None = None
+
+
+class SetStart(NamedTuple):
+    """A set to begin."""
+
+    members: list[sets.Member]
+    max_pause_s: float
+
+
+@dataclass
+class Plan:
+    """What to do now. ``next_at`` is when the next volume will be due."""
+
+    #: By node.
+    surveys: dict[str, list[Volume]] = field(default_factory=dict)
+    updates: list[Volume | Backup] = field(default_factory=list)
+    #: By node, as each makes one backup at a time.
+    starts: dict[str, Start | SetStart] = field(default_factory=dict)
+    next_at: datetime | None = None
+
+
+class _Scheduled(NamedTuple):
+    due_at: datetime
+    volume: Volume
+    every: timedelta
+    is_default: bool
+    #: Its latest scheduled backup that is where it should be.
+    latest: Backup | None
+    #: The backup to which the next one will only add the changes.
+    previous: Backup | None
+    can_join: bool
+    attempt: Operation | None
+
+
+def plan_backups(view: View, now: datetime, surveyed: Mapping[str, Surveyed], *, makes_sets: bool = True) -> Plan:
+    """The longest overdue volume or set of a node goes first. ``surveyed`` is by the volumes' IDs."""
+    plan, running = Plan(), unfinished(view)
+    backing_up = {each for op in running if op.spec.kind == records.BACKUP for each in op.spec.volumes}
+    busy = {volume.node_id for volume in map(view.volumes.get, backing_up) if volume is not None}
+    locked = {each for op in running for each in op.spec.volumes}
+    turns = (
+        _turn(view, together, now)
+        for together in _divided(view, list(_scheduled(view, now)), makes_sets=makes_sets)
+        if locked.isdisjoint(each.volume.id for each in together)
+    )
+    for turn in sorted(turns, key=lambda turn: turn[0].due_at):
+        first = turn[0]
+        if first.due_at > now:
+            plan.next_at = plan.next_at or first.due_at
+        start: Start | SetStart | None = Start(first.volume)
+        if first.is_default or len(turn) > 1:
+            members = _changed(view, turn, surveyed, now, plan)
+            start = _start(view, turn, members) if members else None
+        if start is not None and first.due_at <= now and first.volume.node_id not in busy:
+            plan.starts.setdefault(first.volume.node_id, start)
+    return plan
+
+
+def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -> Iterator[list[_Scheduled]]:
+    joining = {each.volume.id: each for each in scheduled if each.can_join and makes_sets}
+    yield from ([each] for each in scheduled if each.volume.id not in joining)
+    for volumes in sets.divided(view, [each.volume for each in joining.values()]):
+        yield [joining[volume.id] for volume in volumes]
+
+
+def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
+    """The volumes that are backed up next, the longest overdue first. Each goes along with any other that is due,
+    and so follows the most frequent schedule, unless it needs a long pause."""
+    # Trying again costs nothing only if no task is paused for long, and no other volume gets a backup by it.
+    is_cheap = all(has_snapshots(each.volume.settings) and _has_failed(each.attempt) for each in together)
+    by_time = sorted(
+        (each._replace(due_at=max(each.due_at, _retry_at(view, each, is_cheap=is_cheap))) for each in together),
+        key=lambda each: each.due_at,
+    )
+    is_slow_due = any(sets.is_slow(each.volume) and each.due_at <= max(now, by_time[0].due_at) for each in by_time)
+    return [each for each in by_time if is_slow_due or not sets.is_slow(each.volume)]
+
+
+def _changed(
+    view: View, turn: Sequence[_Scheduled], surveyed: Mapping[str, Surveyed], now: datetime, plan: Plan
+) -> list[sets.Member]:
+    """The volumes with their surveys, if any needs a backup and all can have one. All else goes into the plan."""
+    first, volumes = turn[0], [each.volume for each in turn]
+    found = [surveyed[each.volume.id] for each in turn if _is_recent(surveyed.get(each.volume.id), each, now)]
+    if len(found) < len(turn):
+        # Those that are due soon come along, so that a node's idle volumes end up in one job.
+        is_soon = first.latest is not None and first.due_at <= now + first.every / 2
+        if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
+            plan.surveys.setdefault(first.volume.node_id, []).extend(volumes)
+        return []
+    members, updates = [], []
+    for each, (_, survey) in zip(turn, found, strict=True):
+        unchanged = each.latest if each.latest is not None and _is_unchanged(view, each.latest, survey) else None
+        members.append(sets.Member(each.volume, survey, each.is_default, unchanged))
+        if each.is_default and unchanged is None:
+            updates.append(defaults.after_survey(view, each.volume, survey.size_bytes, each.previous))
+        else:
+            updates.append(defaults.protected(each.volume) if each.is_default else each.volume)
+    plan.updates += [updated for updated, volume in zip(updates, volumes, strict=True) if updated != volume]
+    kept = [member.unchanged for member in members if member.unchanged is not None]
+    if len(kept) == len(members):
+        if len(kept) == 1 or sets.is_one_set(kept):
+            plan.updates += [replace(backup, unchanged_at=at) for backup, (at, _) in zip(kept, found, strict=True)]
+            return []
+        # Only a new backup records that they show one moment.
+        smallest = min(members, key=lambda member: member.survey.size_bytes)
+        members = [member._replace(unchanged=None) if member is smallest else member for member in members]
+    is_possible = all(m.volume.unprotected in (Obstacle.NONE, Obstacle.BUSY) for m in members if m.is_default)
+    return members if is_possible and updates == volumes else []
+
+
+def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.Member]) -> Start | SetStart:
+    first = members[0]
+    copied = [each for each in members if each.unchanged is None and not each.volume.settings.size_bytes]
+    has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)
+    if len(members) == 1 or not has_room:
+        # Backups of different moments are better than none.
+        return Start(first.volume, first.survey if first.is_default else None)
+    return SetStart(sorted(members, key=lambda each: each.volume.spec.name), _max_pause_s(view, turn))
+
+
+def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
+    """No task is paused for longer than a schedule of its own volumes that is due would pause it. If none would,
+    the pause is short."""
+    limits_s = {each.volume.id: sets.pause_limit_s(each.volume, is_default=each.is_default) for each in turn}
+    shortest = min(each.every for each in turn)
+    leading = {each.volume.id for each in turn if each.every == shortest or sets.is_slow(each.volume)}
+
+    def allowed_s(written: Sequence[Volume]) -> float:
+        due_s = max((limits_s[each.id] for each in written if each.id in leading), default=0)
+        return due_s or min([defaults.SHORT_PAUSE_S, *filter(None, (limits_s[each.id] for each in written))])
+
+    return min(map(allowed_s, sets.by_writers(view, (each.volume for each in turn))))
+
+
+def _is_recent(found: Surveyed | None, each: _Scheduled, now: datetime) -> bool:
+    if found is None:
+        return False
+    return found.at <= now < found.at + each.every and (each.latest is None or found.at > each.latest.fresh_at)
+
+
+def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
+    is_up = bool(backup.repository.store) or not is_gone(view, backup.repository.node_id)
+    return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
+
+
+def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+    attempts = latest_operations(view, records.BACKUP)
+    # With the lost and the damaged ones, whose replacement is no first backup.
+    begun = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
+    # A volume does not exist until its first task has its image and is created.
+    existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
+    for volume in existing:
+        if volume.restore.is_incomplete or is_lost(view, volume):
+            continue
+        own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
+        is_default = defaults.applies(view, volume, own)
+        reads = read_by(view.nodes.find(volume.node_id).description)
+        if is_default and reads < features.DEFAULT_BACKUPS:
+            continue
+        if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
+            latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
+            if latest is not None:
+                # Nobody knows how old a redated backup is. And after the restore of one member, a recovery would
+                # take the others back to that backup's set.
+                is_restored = bool(latest.backup_set) and volume.is_superseded(latest.fresh_at)
+                is_due = is_restored or latest.fresh_at == latest.redated_at
+                due_at = latest.fresh_at if is_due else latest.fresh_at + every
+            elif volume.uid in begun or volume.replacement is not None:
+                due_at = volume.created_at
+            else:
+                due_at = _first_due_at(view, volume, every)
+        elif _needs_another_backup(view, volume, own):
+            latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
+        else:
+            continue
+        # After a failure the store may be full, and no task is paused to find that out again.
+        previous = None if _has_failed(attempt) else max(own, key=lambda backup: backup.made_at, default=None)
+        can_join = reads >= features.BACKUP_SETS and sets.can_join(view, volume, own)
+        yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt)
+
+
+def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
+    """Leaves out those of replaced data, and those that the next backup would improve on by its place alone."""
+    store = volume.settings.backup_to or next((each.name for each in stores_of(view).stores), "")
+
+    def is_in_place(repository: Repository) -> bool:
+        if store or repository.store:
+            return repository.store == store
+        if repository.node_id == volume.node_id:
+            return not has_other_host(view, volume.node_id)
+        return not is_holder_lost(view, repository, now)
+
+    newest_first = sorted(of_present_data(volume, backups), key=lambda backup: backup.made_at, reverse=True)
+    return next((backup for backup in newest_first if is_in_place(backup.repository)), None)
+
+
+def is_holder_lost(view: View, repository: Repository, now: datetime) -> bool:
+    """Whether the node whose disk has the repository was removed, or is down for longer than a reboot takes."""
+    if (node := view.nodes.get(repository.node_id)) is None:
+        return True
+    return node.status.is_away and (node.status.since is None or now >= node.status.since + REPLACE_AFTER)
+
+
+def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
+    """Whether a volume without a schedule needs one more backup: its backups are of other data, or all on its
+    own host, as after a move."""
+    if not backups or defaults.has_own_interval(volume):
+        return False
+    if not of_present_data(volume, backups):
+        return True
+    is_alone = all(backup.repository.node_id == volume.node_id for backup in backups)
+    return is_alone and (bool(stores_of(view).stores) or has_other_host(view, volume.node_id))
+
+
+def own_attempt(volume: Volume, attempts: Mapping[str, Operation]) -> Operation | None:
+    """The volume's entry, unless that is of a removed one with the same name and so the same ID."""
+    attempt = attempts.get(volume.id)
+    return attempt if attempt is not None and attempt.created_at >= volume.created_at else None
+
+
+def _has_failed(attempt: Operation | None) -> bool:
+    return attempt is not None and attempt.state is OperationState.FAILED
+
+
+def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
+    volume, attempt, every = each.volume, each.attempt, each.every
+    if attempt is None or attempt.state is OperationState.COMPLETED:
+        return volume.created_at
+    # An earlier retry would pause the task more often than its owner has agreed to. But a node that has gone or
+    # returned since may have been the backup's store, so that the volume has no copy within reach.
+    changes = (node.status.since for node in view.nodes.values())
+    may_lack_copy = any(since is not None and since >= attempt.created_at for since in changes)
+    is_retried = _has_failed(attempt) and (is_cheap or may_lack_copy)
+    return attempt.created_at + (min(every, RETRY_BACKUP_AFTER) if is_retried else every)
+
+
+def _first_due_at(view: View, volume: Volume, every: timedelta) -> datetime:
+    """A backup from before the application has set up its files would stand for a whole interval. A volume whose
+    tasks never get healthy, or that has none, may still have data, so it waits no longer than that."""
+    slots = (view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id) for claim in volume.claims)
+    tasks = [task for slot in slots for task in slot if task.is_wanted and not task.status.state.ended]
+    deadline = volume.created_at + every
+    if not tasks or not all(task.is_serving for task in tasks):
+        return deadline
+    healthy_since = max(task.status.running_since or task.created_at for task in tasks)
+    return min(healthy_since + FIRST_BACKUP_AFTER, deadline)

@@ -1,0 +1,102 @@
+"""Decides which backups make room on a host whose disk fills up, and reports their loss. Pure."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.ids import new_id
+from pyswarm.common.types.backup import Backup, BackupState
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volumes.settings import MIB
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.tasks.deployments.history import held_backups
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.prune import lock_of
+from pyswarm.manager.volume_data.backups.schedule import latest_operations
+from pyswarm.manager.volume_data.backups.sets import SetIndex
+from pyswarm.manager.volume_data.backupstores.choice import free_bytes, is_elsewhere
+from pyswarm.manager.volume_data.operations.steps import EVICTION, completed
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+
+#: Nodes do not report smaller changes of their free space, so one that reports this much may have none.
+FULL_BYTES = 64 * MIB
+#: The time that a node gets to report the space that a pruning has freed.
+REPORT_WITHIN = timedelta(minutes=1)
+
+
+def evicted_backups(view: View, now: datetime) -> list[Backup]:
+    """On each full node, the older half of the backups that another host has too, or else of the default backups
+    that their volumes can do without, and the rest of their sets. Backups share their data, so only pruning shows
+    how much that frees."""
+    full = [each.id for each in view.nodes.values() if free_bytes(view, each.id) <= FULL_BYTES]
+    if not full:
+        return []
+    index = SetIndex(records.existing(view, view.backups.values()))
+    needed = {*_needed(view), *held_backups(view), *(backup.original_id for backup in index.newest())}
+    prunings = latest_operations(view, records.PRUNE)
+    evicted: list[Backup] = []
+    for node_id in (each for each in full if not is_gone(view, each)):
+        here = [b for b in view.backups.values() if b.repository.node_id == node_id and not b.repository.store]
+        ended = (op.updated_at for op in (prunings.get(lock_of(backup)) for backup in here) if op is not None)
+        if any(backup.is_removed for backup in here) or any(now < at + REPORT_WITHIN for at in ended):
+            continue
+        spare = _also_elsewhere(view, node_id, evicted) or [
+            backup for backup in here if backup.is_default and backup.original_id not in needed
+        ]
+        evicted += sorted(spare, key=lambda backup: backup.made_at)[: (len(spare) + 1) // 2]
+    return evicted + [b for b in index.left_over(evicted) if b.is_default and b.original_id not in needed]
+
+
+def evict(tx: Transaction) -> None:
+    """Removes some of the ``evicted_backups``. For those that no host has any more, it stores a report."""
+    lost: dict[str, list[Backup]] = {}
+    evicted = evicted_backups(tx.view, tx.now)[: MAX_CHANGES // 2]
+    for backup in evicted:
+        others = [each for each in records.all_copies(tx.view, backup) if each.id != backup.id]
+        tx.update(records.dropped(backup) if others else replace(backup, is_removed=True))
+        if not records.existing(tx.view, others):
+            # The rest of a set may be on a host that has room.
+            is_full = free_bytes(tx.view, backup.repository.node_id) <= FULL_BYTES
+            lost.setdefault((backup if is_full else evicted[0]).repository.node_id, []).append(backup)
+    for node_id, backups in lost.items():
+        name = name_of_node(tx.view, node_id)
+        spec = OperationSpec(kind=EVICTION, name=f"backups on {name}", volumes=(node_id,))
+        warning = f"deleted {records.summary(backups)}, as the disk of {name} was full"
+        tx.create(completed(Operation(id=new_id(), spec=spec, warnings=(warning,))))
+
+
+def _also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup]) -> list[Backup]:
+    """The node's backups that stay good on another host that is up, and is not their volume's."""
+    homes, leaving = {volume.uid: volume.node_id for volume in view.volumes.values()}, {b.id for b in evicted}
+    listed = [backup for backup in records.listed(view) if backup.id not in leaving]
+    safe = {
+        backup.original_id
+        for backup in listed
+        if backup.is_good
+        and backup.repository.node_id != node_id
+        and is_elsewhere(view, backup.repository, homes.get(backup.repository.volume_id, ""))
+    }
+    return [backup for backup in listed if backup.repository.node_id == node_id and backup.original_id in safe]
+
+
+def _needed(view: View) -> Iterator[str]:
+    """The IDs of each volume's newest backup, of the newest that would outlast its host, and of the one that it
+    was restored from. Backups count by state: one in doubt replaces no good one, but may be all that is left."""
+    volumes = {volume.uid: volume for volume in view.volumes.values()}
+    alike: dict[tuple[str, BackupState], list[Backup]] = {}
+    for backup in records.listed(view):
+        if backup.repository.store or backup.repository.node_id in view.nodes:
+            alike.setdefault((backup.repository.volume_id, backup.state), []).append(backup)
+    for (uid, _), backups in alike.items():
+        volume = volumes.get(uid)
+        node_id = volume.node_id if volume is not None else ""
+        yield from _newest(backups)
+        yield from _newest([backup for backup in backups if is_elsewhere(view, backup.repository, node_id)])
+        if volume is not None and volume.replacement is not None:
+            yield volume.replacement.backup_id
+
+
+def _newest(backups: Sequence[Backup]) -> list[str]:
+    return [max(backups, key=lambda backup: backup.made_at).original_id] if backups else []

@@ -1,0 +1,146 @@
+"""Reads what one store has, and writes the records of its backups."""
+
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from pyswarm.common.backupstores.keys import swarm_id
+from pyswarm.common.backupstores.record_files import MAX_RECORD_BYTES, decode_record, encode_record, record_name
+from pyswarm.common.backupstores.requests import Request, listed_names
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.manager.consensus.state import MAX_CHANGES, Store
+from pyswarm.manager.volume_data.backups import reconcile, records, rejoin
+from pyswarm.manager.volume_data.backups.records import Place
+from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
+
+log = get_logger("backups")
+
+#: Carries out a request in a repository, with all rights.
+Send = Callable[[Repository, Request, bytes], Awaitable[bytes]]
+
+#: A store that lists more files which are no records is not read further.
+MAX_INVALID_RECORDS = 1000
+
+
+class Inventory:
+    """One S3 store or node's disk. Its methods raise the store's errors, and may be repeated."""
+
+    def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
+        self._place = place
+        self._store = store
+        self._clock = clock
+        self._send = send
+        #: The store's records that are replaced or deleted when their backups change.
+        self._names: set[str] = set()
+
+    def backups(self) -> list[Backup]:
+        """What the managers know to be in the store, with the removed ones."""
+        return [b for b in self._store.view.backups.values() if records.place_of(b.repository) == self._place]
+
+    async def scan(self) -> None:
+        """Makes the managers' backups agree with the store."""
+        keeps_records = self._keeps_records()
+        files = await self._read_records() if keeps_records else {}
+        await self._take_over(files.values())
+        known = self.backups()
+        newest = {b.id: self._as_here(b) for b in sorted(files.values(), key=reconcile.recency)}
+        snapshots = await self._snapshots({backup.repository for backup in (*known, *newest.values())})
+        contents = reconcile.Contents(newest if keeps_records else None, snapshots)
+        changes = reconcile.changes(self._store.view, known, contents, timestamp(self._clock.now()))
+        for start in range(0, len(changes), MAX_CHANGES):
+            batch = changes[start : start + MAX_CHANGES]
+            if await self._store.update_each(batch, reconcile.carry_out, reason="backups in a store"):
+                raise Unavailable("backups have changed while the store was read")
+        if changes:
+            found, gone = sum(each.old is None for each in changes), sum(each.new is None for each in changes)
+            log.info("a store differs from the list of backups", found=found, deleted=gone, all=len(changes))
+        # The other records may be of use yet: their data may be on its way here.
+        own = {backup.id for backup in self.backups()}
+        self._names = {name for name, backup in files.items() if backup.id in own or backup.is_removed}
+
+    async def write_records(self) -> None:
+        """Gives each backup its record, and then deletes the outdated ones. Needs a ``scan`` before."""
+        if not self._keeps_records():
+            return
+        key, wanted = recovery_key_of(self._store.view), self._wanted()
+        for name in wanted.keys() - self._names:
+            await self._ask_records(Request("put", "records", name), encode_record(key, wanted[name]))
+            self._names.add(name)
+        for name in self._names - wanted.keys():
+            await self._ask_records(Request("delete", "records", name))
+            self._names.remove(name)
+
+    def _keeps_records(self) -> bool:
+        node = self._store.view.nodes.get(self._place.node_id)
+        return node is None or read_by(node.description) >= features.CHECKED_BACKUPS
+
+    def _wanted(self) -> dict[str, Backup]:
+        key = recovery_key_of(self._store.view)
+        return {record_name(key, backup): backup for backup in self.backups()}
+
+    def _as_here(self, backup: Backup) -> Backup:
+        return replace(backup, repository=replace(backup.repository, **self._place._asdict()))
+
+    async def _ask_records(self, request: Request, body: bytes = b"") -> bytes:
+        swarm = swarm_id(recovery_key_of(self._store.view))
+        return await self._send(Repository(volume_id=swarm, **self._place._asdict()), request, body)
+
+    async def _read_records(self) -> dict[str, Backup]:
+        """The authentic records, by name. One whose name is as expected is read only if it is the newest of its
+        repository, so that a damaged one is written again where it matters most."""
+        key, wanted = recovery_key_of(self._store.view), self._wanted()
+        newest = {b.repository: b.id for b in sorted(wanted.values(), key=lambda backup: backup.made_at)}
+        files, invalid = {}, 0
+        for name in listed_names(await self._ask_records(Request("list", "records"))):
+            record = wanted.get(name)
+            if record is None or newest[record.repository] == record.id:
+                record = None
+                with suppress(NotFound):
+                    content = await self._ask_records(Request("get", "records", name, 0, MAX_RECORD_BYTES))
+                    record = decode_record(key, content)
+            if record is not None and record_name(key, record) == name:
+                files[name] = record
+            elif (invalid := invalid + 1) > MAX_INVALID_RECORDS:
+                raise FailedPrecondition(f"more than {MAX_INVALID_RECORDS} records of backups are invalid")
+        return files
+
+    async def _snapshots(self, repositories: Iterable[Repository]) -> dict[Repository, set[str]]:
+        found = {}
+        for repository in repositories:
+            names = listed_names(await self._send(repository, Request("list", "snapshots"), b""))
+            with suppress(NotFound):
+                if not names:
+                    await self._send(repository, Request("size", "config"), b"")
+                found[repository] = names
+        return found
+
+    async def _take_over(self, files: Iterable[Backup]) -> None:
+        """Moves the repositories of gone nodes to this one, if it shows their records or newest snapshots."""
+        node, recorded = self._store.view.nodes.get(self._place.node_id), {b.repository for b in files}
+        for backup in rejoin.stranded_backups(self._store.view):
+            if node is None or not rejoin.may_have_brought(node, backup):
+                continue
+            if backup.repository in recorded or await self._has_snapshot(backup):
+                while records.in_repository(self._store.view, backup.repository):
+                    move = partial(rejoin.move_backups, backup.repository, node.id)
+                    await self._store.update(move, reason="backups found")
+                log.info("a host has brought backups back", node=node.id, volume=backup.spec.name)
+
+    async def _has_snapshot(self, backup: Backup) -> bool:
+        """For backups of release 0.3 that have no record yet. A snapshot's ID is the SHA-256 of its file."""
+        request = Request("get", "snapshots", backup.snapshot.id)
+        try:
+            content = await self._send(self._as_here(backup).repository, request, b"")
+        except NotFound:
+            return False
+        return hashlib.sha256(content).hexdigest() == backup.snapshot.id

@@ -1,0 +1,191 @@
+"""The leader's loop that starts scheduled backups and applies their retention."""
+
+import math
+from datetime import datetime
+from functools import partial
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.errors import FailedPrecondition, LimitReached
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import EPOCH, Cluster, Node, Volume, timestamp
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.volume import RestoreState
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S
+from pyswarm.manager.resources.volume_records.successors import backed_up_successors, continue_as
+from pyswarm.manager.volume_data.backups import create, defaults, prune, records, retention, schedule
+from pyswarm.manager.volume_data.backups.due import Plan, SetStart, plan_backups
+from pyswarm.manager.volume_data.backups.eviction import evict, evicted_backups
+from pyswarm.manager.volume_data.backups.surveys import Surveys
+from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
+
+log = get_logger("backups")
+
+#: For what depends on tasks, on free space or on how long a node is down.
+CHECK_INTERVAL_S = 60.0
+_RETRY_S = 10.0
+
+
+class BackupLoop(StoreLoop):
+    """``node_id`` is the leader's own node."""
+
+    name = "backups"
+
+    def __init__(self, store: Store, clock: Clock, jobs: JobRunner, node_id: str) -> None:
+        super().__init__(store, clock)
+        self._node_id = node_id
+        self._surveys = Surveys(jobs, clock, self._check_soon)
+        self._check_at_s = 0.0
+        self._has_changed = True
+        #: The volumes whose removal their backups do not show yet.
+        self._removed_uids: set[str] = set()
+        self._followed_at = EPOCH
+        #: The date minus the monotonic time, which changes only when the clock is set.
+        self._offset_s = clock.now() - clock.monotonic()
+
+    async def run(self) -> None:
+        try:
+            await super().run()
+        finally:
+            await self._surveys.stop()
+
+    async def begin(self, view: View) -> None:
+        self._check_at_s, self._has_changed = 0.0, True
+        self._followed_at = timestamp(self.clock.now())
+
+    def handle(self, event: Event) -> None:
+        if isinstance(event.old, Volume) and event.new is None:
+            self._removed_uids.add(event.old.uid)
+        if _matters(event):
+            self._check_at_s, self._has_changed = 0.0, True
+
+    def _check_soon(self) -> None:
+        self._check_at_s = 0.0
+        self.wake_in(0)
+
+    async def tick(self) -> None:
+        if self.clock.monotonic() >= self._check_at_s:
+            is_needed = len(self.store.view.backups) or len(self.store.view.volumes)
+            self._check_at_s = self.clock.monotonic() + CHECK_INTERVAL_S if is_needed else math.inf
+            try:
+                await self._check()
+            except (FailedPrecondition, LimitReached) as exc:
+                log.warning("scheduled backups have to wait", reason=str(exc))
+                self._check_at_s, self._has_changed = self.clock.monotonic() + _RETRY_S, True
+        if self._check_at_s < math.inf:
+            self.wake_in(self._check_at_s - self.clock.monotonic())
+
+    async def _check(self) -> None:
+        store, now = self.store, timestamp(self.clock.now())
+        has_changed, self._has_changed = self._has_changed, False
+        if schedule.failed_restores(store.view):
+            await store.update(_end_failed_restores, reason="failed restore")
+        for uid, name in set(backed_up_successors(store.view)) if has_changed else ():
+            await store.update(partial(continue_as, uid, name), reason="successor")
+        has_changed |= await self._follow_gaps(now)
+        if (has_changed and retention.expired_backups(store.view)) or retention.past_deployments(store.view, now):
+            await store.update(_expire, reason="backup retention")
+        if evicted := evicted_backups(store.view, now):
+            log.warning("old backups are deleted, as their hosts' disks are full", count=len(evicted))
+            await store.update(evict, reason="backup eviction")
+        await self._follow_removals()
+        # Before backups, or a volume that is backed up without a break would never be pruned.
+        for _ in schedule.due_prunings(store.view, now):
+            await store.update(partial(_begin_pruning, self._node_id), reason="backup pruning")
+        self._surveys.forget_removed(store.view)
+        plan = self._plan(store.view, now)
+        for node_id, volumes in plan.surveys.items():
+            self._surveys.order(node_id, volumes)
+        if plan.updates:
+            await store.update(self._store_surveys, reason="volumes surveyed")
+        for _ in plan.starts:
+            await ensure_recovery_key(store)
+            for volume_id in await store.update(self._begin_backup, reason="scheduled backup"):
+                self._surveys.found.pop(volume_id, None)
+        if plan.next_at is not None:
+            due_s = self.clock.monotonic() + plan.next_at.timestamp() - self.clock.now()
+            self._check_at_s = min(self._check_at_s, due_s)
+
+    async def _follow_gaps(self, now: datetime) -> bool:
+        """Returns whether a volume has changed."""
+
+        def follow(tx: Transaction) -> None:
+            for volume in list(retention.after_gaps(tx.view, now))[:MAX_CHANGES]:
+                tx.update(volume)
+
+        has_changed = False
+        while self.store.can_store(features.RETENTION_WAITS) and any(retention.after_gaps(self.store.view, now)):
+            await self.store.update(follow, reason="gap in backups")
+            has_changed = True
+        return has_changed
+
+    async def _follow_removals(self) -> None:
+        now_s = self.clock.now()
+        offset_s = now_s - self.clock.monotonic()
+        has_jumped = offset_s - self._offset_s > MAX_SKEW_S
+        changed = partial(
+            retention.after_removals,
+            now=timestamp(now_s),
+            removed_uids=self._removed_uids,
+            checked_at=min(self._followed_at, timestamp(now_s)),
+            has_jumped=has_jumped,
+        )
+
+        def follow(tx: Transaction) -> None:
+            for backup in list(changed(tx.view))[:MAX_CHANGES]:
+                tx.update(backup)
+
+        while any(changed(self.store.view)):
+            await self.store.update(follow, reason="volume removed")
+        self._removed_uids.clear()
+        self._offset_s, self._followed_at = offset_s, timestamp(now_s)
+
+    def _plan(self, view: View, now: datetime) -> Plan:
+        return plan_backups(view, now, self._surveys.found, makes_sets=self.store.can_store(features.BACKUP_SETS))
+
+    def _store_surveys(self, tx: Transaction) -> None:
+        for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:
+            tx.update(updated)
+
+    def _begin_backup(self, tx: Transaction) -> tuple[str, ...]:
+        """Returns the volumes' IDs, or none if nothing is due any more."""
+        for start in self._plan(tx.view, tx.now).starts.values():
+            if isinstance(start, SetStart):
+                return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
+            volume, survey = start
+            max_pause_s = volume.settings.backup_max_pause_s if survey is None else defaults.max_pause_s(volume)
+            return create.begin(tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey).spec.volumes
+        return ()
+
+
+def _matters(event: Event) -> bool:
+    old, new = event.old, event.new
+    if isinstance(old, Volume) and isinstance(new, Volume):
+        return old.replication == new.replication  # each round of a standby changes that
+    if isinstance(old, Node) and isinstance(new, Node):
+        return old.status.state is not new.status.state
+    return isinstance(event.obj, Backup | Cluster | Node | Operation | Volume)
+
+
+def _end_failed_restores(tx: Transaction) -> None:
+    for volume in schedule.failed_restores(tx.view)[:MAX_CHANGES]:
+        if schedule.must_stay(tx.view, volume):
+            tx.update(replace(volume, restore=RestoreState.FAILED))
+        else:
+            tx.delete(volume)
+
+
+def _expire(tx: Transaction) -> None:
+    expired = [*retention.expired_backups(tx.view), *retention.past_deployments(tx.view, tx.now)]
+    for backup in records.removed(tx.view, expired)[:MAX_CHANGES]:
+        tx.update(backup)
+
+
+def _begin_pruning(leader_id: str, tx: Transaction) -> None:
+    for backups in schedule.due_prunings(tx.view, tx.now)[:1]:
+        prune.begin(tx, backups, records.nearest_manager(tx.view, backups[0].repository, leader_id))

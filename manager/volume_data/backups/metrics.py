@@ -1,0 +1,57 @@
+"""Metrics of the volumes' backups, computed whenever Prometheus asks for them."""
+
+from collections.abc import Iterable
+
+from prometheus_client import CollectorRegistry
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.registry import Collector
+
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types.operation import OperationState
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import defaults, records
+from pyswarm.manager.volume_data.backups.due import own_attempt
+from pyswarm.manager.volume_data.backups.protection import of_present_data
+
+
+class BackupMetrics(Collector):
+    """Covers the volumes that have a backup or a schedule. Prometheus may ask on another thread, so this works on
+    copies of the tables' contents."""
+
+    def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
+        self._store = store
+        self._clock = clock
+        collectors.register(self)
+
+    def collect(self) -> Iterable[GaugeMetricFamily]:
+        """Called by Prometheus."""
+        return backup_metrics(self._store.view, self._clock.now())
+
+
+def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
+    """The metrics of the volumes in ``view``."""
+    labels = ("host", "volume")
+    age = GaugeMetricFamily(
+        "pyswarm_volume_backup_age_seconds", "Age of the latest backup, or else of the volume", labels=labels
+    )
+    interval = GaugeMetricFamily(
+        "pyswarm_volume_backup_interval_seconds", "Interval of the backup schedule", labels=labels
+    )
+    failed = GaugeMetricFamily("pyswarm_volume_backup_failed", "Whether the latest attempt failed", labels=labels)
+    backups = records.by_volume(records.existing(view, tuple(view.backups.values())))
+    ended = (op for op in tuple(view.operations.values()) if op.spec.kind == records.BACKUP and op.state.ended)
+    attempts = {each: op for op in sorted(ended, key=lambda op: op.created_at) for each in op.spec.volumes}
+    for volume in tuple(view.volumes.values()):
+        own = backups.get(volume.uid, ())
+        every_s = defaults.interval_s(view, volume, own)
+        if not own and not every_s:
+            continue
+        names = (hostname_of(view, volume), volume.spec.name)
+        latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=volume.created_at)
+        age.add_metric(names, max(now_s - latest.timestamp(), 0))
+        attempt = own_attempt(volume, attempts)
+        failed.add_metric(names, attempt is not None and attempt.state is OperationState.FAILED)
+        if every_s:
+            interval.add_metric(names, every_s)
+    return age, interval, failed

@@ -1,0 +1,74 @@
+"""What users are told about the copies of their data outside its host. Pure."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.types import Volume, VolumeInfo
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.volume import Obstacle, Protection
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import defaults, records
+from pyswarm.manager.volume_data.backupstores.choice import has_other_host, is_elsewhere, stores_of
+
+NOT_ASKED = "it has neither a backup schedule nor a standby"
+MISSING = "it is missing on its host"
+NO_OTHER_HOST = "there is no other host or backup store"
+NOT_UPGRADED = "its host runs an earlier release, which makes no default backups"
+OBSTACLES = {
+    Obstacle.BUSY: f"a copy needs a longer pause than the {defaults.LONG_PAUSE_S:g} s of default backups",
+    Obstacle.TOO_LARGE: f"it is larger than the {MAX_DEFAULT_BACKUP_BYTES // 10**9} GB of default backups",
+    Obstacle.NO_ROOM: "no other host has room for its backup, or its own has none for the temporary copy",
+}
+
+
+def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Protection:
+    """``backups`` are the volume's existing ones."""
+    every_s = defaults.interval_s(view, volume, backups)
+    current = of_present_data(volume, backups)
+    has = {
+        "backup": any(is_elsewhere(view, backup.repository, volume.node_id) for backup in current),
+        "standby": _has_standby(view, volume),
+    }
+    copies, node, problem = tuple(filter(has.__getitem__, has)), view.nodes.get(volume.node_id), ""
+    is_default = defaults.applies(view, volume, backups)
+    if is_default and (obstacle := defaults.obstacle_of(volume)) in OBSTACLES:
+        problem = OBSTACLES[obstacle]
+    elif not copies:
+        if volume.is_missing:
+            problem = MISSING
+        elif not has_other_host(view, volume.node_id) and not stores_of(view).stores:
+            problem = NO_OTHER_HOST
+        elif not every_s and not volume.settings.standby:
+            problem = NOT_ASKED
+        elif is_default and node is not None and read_by(node.description) < features.DEFAULT_BACKUPS:
+            problem = NOT_UPGRADED
+    return Protection(copies=copies, backup_every_s=every_s, problem=problem)
+
+
+def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
+    """The listed volumes with their protection, and the time of the data in their latest backup."""
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+
+    def completed(info: VolumeInfo, volume: Volume) -> VolumeInfo:
+        own = backups.get(volume.uid, ())
+        latest = max((backup.fresh_at for backup in of_present_data(volume, own)), default=None)
+        return replace(info, protection=protection_of(view, volume, own), last_backup_at=latest)
+
+    return [info if info.stored is None else completed(info, info.stored) for info in volumes]
+
+
+def _has_standby(view: View, volume: Volume) -> bool:
+    state = volume.replication
+    if state.synchronous is not None and volume.is_on_drbd:
+        return state.synchronous.is_current and not is_gone(view, state.synchronous.roles.standby_id)
+    return state.copied_at is not None and not is_gone(view, state.standby_node_id)
+
+
+def of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
+    """Those of the volume's backups that a recovery may choose."""
+    return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.original_id)]

@@ -1,0 +1,178 @@
+"""Decides which backups on the disks of nodes are copied to a second host, and which copies are dropped. Pure.
+
+Each copy is a ``Backup`` of its own, so that stores, pruning and verification treat it like any other.
+"""
+
+import hashlib
+from collections.abc import Iterator, Sequence, Set
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from pyswarm.common.nodes.reboots import is_retiring
+from pyswarm.common.types import Node, NodeRole
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.due import is_holder_lost
+from pyswarm.manager.volume_data.backups.eviction import FULL_BYTES
+from pyswarm.manager.volume_data.backups.schedule import latest_operations
+from pyswarm.manager.volume_data.backupstores.choice import free_bytes, keeps_backups
+from pyswarm.manager.volume_data.operations.steps import DRAIN, unfinished
+
+HOSTS = 2
+#: How long a backup waits for further ones of its volume. The next run of a schedule is worth a longer wait.
+COPY_AFTER, COPY_SCHEDULED_AFTER = timedelta(seconds=30), timedelta(minutes=10)
+RETRY_AFTER = timedelta(minutes=10)
+MAX_BATCH = 50
+
+
+class Batch(NamedTuple):
+    """Backups of one repository, newest first, and the repository that gets them."""
+
+    backups: Sequence[Backup]
+    target: Repository
+
+
+def lock_of(volume_id: str, node_id: str = "") -> str:
+    """What a copy has in its spec in place of a volume: once without its target, and once with it."""
+    return f"copy/{volume_id}/{node_id}"
+
+
+def due_batch(view: View, now: datetime) -> Batch | None:
+    """What to copy now. The swarm runs one copy at a time, and lets drains and all else go first."""
+    running = unfinished(view)
+    if any(op.spec.kind in (records.COPY, DRAIN) for op in running):
+        return None
+    used, attempts = records.uids_of(running), latest_operations(view, records.COPY)
+    leaving = _leaving(view)
+    for uid, backups in records.by_volume(on_one_host(view, now)).items():
+        if uid in used or _has_just_failed(attempts.get(lock_of(uid)), now):
+            continue
+        is_begun = any(each.copy_of for each in _of_volume(view, uid))
+        for sources in records.by_repository(backups).values():
+            may_wait = is_begun and sources[0].repository.node_id not in leaving
+            due_at = min(
+                each.made_at + (COPY_SCHEDULED_AFTER if may_wait and each.is_scheduled else COPY_AFTER)
+                for each in sources
+            )
+            if due_at <= now and (batch := _batch(view, sources, is_needed=False)) is not None:
+                return batch
+    return None
+
+
+def on_one_host(view: View, now: datetime) -> list[Backup]:
+    """The backups that can be read, and that the loss of one host would take."""
+    found: list[Backup] = []
+    for copies in _on_disks(view):
+        counted = [b for b in copies if b.may_be_intact and not is_holder_lost(view, b.repository, now)]
+        if len({each.repository.node_id for each in counted}) < HOSTS:
+            found += [each for each in counted if each.is_good and not is_gone(view, each.repository.node_id)][:1]
+    return found
+
+
+def only_on(view: View, node_id: str, leaving: Set[str] = frozenset()) -> list[Backup]:
+    """The node's backups that have no good copy on another node that is up, and is not ``leaving``."""
+    found: list[Backup] = []
+    for copies in _on_disks(view):
+        if not _good_hosts(view, copies) - {node_id, *leaving}:
+            found += [each for each in copies if each.repository.node_id == node_id and each.may_be_intact][:1]
+    return found
+
+
+def batch_for_drain(view: View, node_id: str) -> Batch | None:
+    """What to copy next from a node that is drained. Other drained nodes may be retired too, so their copies count
+    only if no active node has room."""
+    leaving = _leaving(view)
+    for avoided in (leaving, set()):
+        for sources in records.by_repository(only_on(view, node_id, avoided)).values():
+            if (batch := _batch(view, sources, is_needed=True, avoided=avoided)) is not None:
+                return batch
+    return None
+
+
+def surplus_copies(view: View) -> Iterator[Backup]:
+    """Of each backup that is good on two hosts that are up: the damaged copies, and those on further hosts."""
+    homes, leaving = {volume.uid: volume.node_id for volume in view.volumes.values()}, _leaving(view)
+    groups = _on_disks(view)
+    newest = {each.repository.volume_id: copies for copies in groups for each in copies}
+    for copies in (each for each in groups if len(each) > HOSTS):
+        uid = copies[0].repository.volume_id
+        current = _good_hosts(view, newest[uid])
+        ranks = (
+            (each in leaving, each == homes.get(uid), each not in current, each)
+            for each in _good_hosts(view, copies)
+        )
+        kept = [rank[-1] for rank in sorted(ranks)[:HOSTS]]
+        if len(kept) == HOSTS:
+            yield from (each for each in copies if each.repository.node_id not in kept or not each.may_be_intact)
+
+
+def _batch(
+    view: View, sources: Sequence[Backup], *, is_needed: bool, avoided: Set[str] = frozenset()
+) -> Batch | None:
+    """Unless the copy ``is_needed``, it must leave the target room for other backups."""
+    source, own = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
+    home_ids = {volume.node_id for volume in view.volumes.values() if volume.uid == source.volume_id}
+    stocked = {each.repository for each in own if each.is_good}
+    leaving, attempts = _leaving(view), latest_operations(view, records.COPY)
+
+    def target_on(node: Node) -> Repository:
+        return records.writable(view, Repository(node_id=node.id, volume_id=source.volume_id), own)
+
+    def rank(node: Node) -> tuple[bool | bytes, ...]:
+        attempt = attempts.get(lock_of(source.volume_id, node.id))
+        return (
+            attempt is not None and attempt.state is OperationState.FAILED,
+            node.id in leaving,
+            target_on(node) not in stocked,
+            node.id in home_ids,
+            node.spec.role is not NodeRole.MANAGER,
+            hashlib.sha256(f"{source.volume_id} {node.id}".encode()).digest(),
+        )
+
+    others = (node for node in view.nodes.values() if node.id not in {source.node_id, *avoided})
+    for node in sorted(filter(keeps_backups, others), key=rank):
+        target = target_on(node)
+        # restic would take a removed copy for the new one, until it is pruned.
+        present = {each.original_id for each in own if each.repository == target}
+        backups = [each for each in reversed(sources) if each.original_id not in present][:MAX_BATCH]
+        if not backups:
+            continue
+        size_bytes = backups[0].snapshot.size_bytes
+        needed_bytes = sum(each.snapshot.added_bytes for each in backups)
+        if target not in stocked:
+            needed_bytes = max(needed_bytes, size_bytes)
+        if not is_needed:
+            # A plain volume is copied on its own host before each backup.
+            needed_bytes = 2 * needed_bytes + (size_bytes if node.id in home_ids else 0)
+        if free_bytes(view, node.id) > needed_bytes + FULL_BYTES:
+            return Batch(backups, target)
+    return None
+
+
+def _on_disks(view: View) -> list[list[Backup]]:
+    """The copies of each backup that is not in an S3 store, oldest backup first."""
+    return list(records.by_original(b for b in records.listed(view) if not b.repository.store).values())
+
+
+def _of_volume(view: View, uid: str) -> list[Backup]:
+    return [backup for backup in view.backups.values() if backup.repository.volume_id == uid]
+
+
+def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
+    return {b.repository.node_id for b in copies if b.is_good and not is_gone(view, b.repository.node_id)}
+
+
+def _leaving(view: View) -> set[str]:
+    """The nodes that are drained, or are being drained."""
+    draining = {each for op in unfinished(view) if op.spec.kind == DRAIN for each in op.spec.volumes}
+    return draining | {each.id for each in view.nodes.values() if is_retiring(each)}
+
+
+def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
+    if attempt is None or attempt.state is OperationState.COMPLETED:
+        return False
+    return now < attempt.updated_at + RETRY_AFTER

@@ -1,0 +1,438 @@
+"""The operation that gives an existing volume other data: restores it beside the volume, stops the tasks, swaps
+the two, and starts the tasks. The record keeps its ``uid`` and settings, and the replaced data becomes a volume of
+its own. Pure.
+
+If the volume's node is gone, another node gets the data and the record. As a part of a project's restore, it waits
+before the stop, before the swap and after it, so that all volumes take these steps together.
+"""
+
+import posixpath
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.services.stop_reasons import HELD
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, VolumeSpec
+from pyswarm.common.types.backup import Backup, RestoreOrder
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
+from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
+from pyswarm.common.types.replication import ReplicaOrder, Replication
+from pyswarm.common.types.volume import Replacement, VolumeSettings
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import put_volume
+from pyswarm.manager.resources.volume_records.copies import copies_of, removal_command
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import with_own_copy
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.backups import records, restore
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.handover import hand_over
+from pyswarm.manager.volume_data.operations.path_targets import making_room, require_paths
+from pyswarm.manager.volume_data.operations.replicas import replica_order
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
+from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.roles import decisions
+from pyswarm.proto import jobs as actions
+from pyswarm.proto.jobs import Action
+
+PREPARING: Final = "checking the volume"
+RESTORING: Final = "restoring beside the volume"
+STOPPING: Final = "stopping its tasks"
+SWAPPING: Final = "swapping"
+CLEARING: Final = "clearing the outdated standby"
+STARTING: Final = "starting its tasks"
+#: Where a part waits.
+STAGED: Final = "restored"
+CHECKED: Final = "ready to swap"
+
+#: A swap that a node did not confirm may have happened, so it is asked again. Time in which it is down is free.
+MAX_SWAP_ATTEMPTS = 3
+#: Leaves room for a suffix in a volume's name.
+_MAX_STEM_CHARS = 230
+_MAX_NAME_CHARS = 255
+
+
+class _Data(records.RepositoryUser, frozen=True, kw_only=True):
+    #: Changes with the swap if another node gets the volume.
+    volume_id: str
+    node_id: str
+    swap: Swap
+    #: Neither is set if the data is that of another volume.
+    backup: Backup | None = None
+    sender: StreamEnd | None = None
+    swap_attempts: int = 0
+    standby_node_id: str = ""
+    is_standby_last_copy: bool = False
+
+
+def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, node: Node) -> Operation:
+    """Starts a replacement on the node that ``node_for`` has chosen. The data comes from a backup, from the
+    archive that a gateway sends, or from another volume, which then gets the replaced data."""
+    name = volume.spec.name
+    stem = name if is_path(name) else name[:_MAX_STEM_CHARS]
+    require_paths(tx.view, node, [name])
+    if not isinstance(source, StreamEnd) and (FILE_LABEL in source.spec.labels) != (
+        FILE_LABEL in volume.spec.labels
+    ):
+        raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
+    if volume.replication.newer_node_id:
+        raise FailedPrecondition(
+            f"another node has a newer copy of volume {name}: run 'pyswarm volume failover {name}' first"
+        )
+    if isinstance(source, Volume):
+        _require_swappable(tx.view, volume, source, node)
+        incoming = kept = source.spec.name
+    else:
+        incoming, kept = stem + STAGING_SUFFIX, kept_name(name, time_in_name(tx.now))
+    stack = records.stack_label(volume.spec.labels)
+    swap = Swap(
+        name=name,
+        incoming=incoming,
+        kept=kept,
+        is_sized=bool(volume.settings.size_bytes),
+        labels=volume.spec.labels,
+        kept_labels=stack,
+        uid=volume.uid,
+    )
+    backup = source if isinstance(source, Backup) else None
+    data = _Data(
+        repository=backup.repository if backup is not None else Repository(),
+        volume_id=volume.id,
+        node_id=node.id,
+        swap=swap,
+        backup=backup,
+        sender=source if isinstance(source, StreamEnd) else None,
+    )
+    locked = dict.fromkeys((volume.id, *(volume_id(node.id, each) for each in (name, incoming, kept))))
+    title = on_host(name_of_node(tx.view, node.id), name)
+    spec = OperationSpec(kind=records.REPLACE, name=title, labels=stack, volumes=tuple(locked))
+    running = steps.running_on(tx.view, volume.id)
+    # Whatever waits for the lost node cannot succeed. A failover or a recovery can.
+    is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
+    return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck)
+
+
+def time_in_name(at: datetime) -> str:
+    """How the name of replaced data says when its replacement began."""
+    return f"{at:%Y%m%d-%H%M%S}"
+
+
+def kept_name(name: str, time: str) -> str:
+    """The name of a volume's replaced data."""
+    return f"{name[:_MAX_STEM_CHARS]}{KEPT_INFIX}{time}"
+
+
+def _is_rescue(op: Operation, lost: Volume) -> bool:
+    if op.spec.kind == records.REPLACE:
+        return steps.data_of(op, _Data).node_id != lost.node_id
+    return op.spec.kind in (records.RESTORE, "failover")
+
+
+def node_for(view: View, volume: Volume, named: Node | None) -> Node:
+    """The volume's own node. If that is gone: the ``named`` one, or else the best one on which its tasks can run.
+    Raises FailedPrecondition."""
+    name, hostname = volume.spec.name, hostname_of(view, volume)
+    if not is_gone(view, volume.node_id):
+        if named is not None and named.id != volume.node_id:
+            raise FailedPrecondition(
+                f"volume {name} is replaced on {hostname}, where it is: leave the node out, and move it later"
+            )
+        return _upgraded(view.nodes.find(volume.node_id))
+    group = group_of(view, volume)
+    with_others = {each.node_id for each in group.volumes if not is_gone(view, each.node_id)}
+    standbys = (each.replication.any_standby_id for each in group.volumes if each.id != volume.id)
+    # A standby can only be promoted where it is.
+    with_others = with_others or {node_id for node_id in standbys if not is_gone(view, node_id)}
+    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
+    candidates = [n for n in active if not n.status.is_away and (n.id in with_others or not with_others)]
+    load = Counter(each.node_id for each in view.volumes.values())
+    capacity = Capacity(view, candidates)
+
+    def rank(node: Node) -> tuple[bool, bool, int, str]:
+        its_name = node.description.hostname
+        return bool(capacity.obstacle(group, node.id)), its_name != hostname, load[node.id], its_name
+
+    reasons = []
+    for node in sorted(candidates, key=rank) if named is None else [named]:
+        try:
+            if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
+                raise FailedPrecondition(_standby_in_the_way(view, volume))
+            _require_free(view, name, node.id)
+            require_paths(view, node, [name])
+            require_open(group, node)
+            return _upgraded(node)
+        except FailedPrecondition as exc:
+            reasons.append(str(exc))
+    reason = reasons[0] if reasons else "no other node is active and ready"
+    raise FailedPrecondition(f"{hostname} is gone, and no node can take volume {name}: {reason}")
+
+
+def _standby_in_the_way(view: View, volume: Volume) -> str:
+    if any(copy.backup is None for copy in copies_of(view, volume)):
+        return f"its standby is there: run 'pyswarm volume failover {volume.spec.name}' first"
+    return (
+        f"an incomplete standby is there: run '{removal_command(view, volume)}' while its services are removed, "
+        "and restore without --replace"
+    )
+
+
+def _upgraded(node: Node) -> Node:
+    steps.require_upgraded(node, features.REPLACED_VOLUMES)
+    return node
+
+
+def _require_free(view: View, name: str, node_id: str) -> None:
+    if volume_id(node_id, name) in view.volumes:
+        raise FailedPrecondition(f"{name_of_node(view, node_id)} has a volume {name} of its own")
+
+
+def _require_swappable(view: View, volume: Volume, other: Volume, node: Node) -> None:
+    ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
+    if other.spec.name == volume.spec.name:
+        raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
+    if posixpath.dirname(other.spec.name) != posixpath.dirname(volume.spec.name):
+        raise FailedPrecondition(
+            f"a path is swapped only with another one of its directory: use a backup of {ref}"
+        )
+    if other.node_id != node.id:
+        command = f"pyswarm volume move {ref} {node.description.hostname}"
+        raise FailedPrecondition(f"{ref} is on another node: run '{command}' first")
+    if its.standby or tasks_using(view, other):
+        raise FailedPrecondition(f"{ref} is in use or has a standby: use a backup of it")
+    if bool(own.size_bytes) != bool(its.size_bytes) or (own.size_bytes and own.file_system != its.file_system):
+        raise FailedPrecondition(f"{ref} has another file system than {volume.spec.name}: use a backup of it")
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """What to do now."""
+    if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
+        parent = view.operations.get(op.spec.parent)
+        if parent is not None and parent.state is OperationState.RUNNING:
+            return Wait("the other volumes")
+        ended = steps.completed(op, op.result) if op.step == STARTING else steps.aborted(op, "")
+        return Run((), lambda _tx, _results: ended)
+    decide = {
+        PREPARING: _prepare,
+        RESTORING: _restore,
+        STOPPING: _commit,
+        SWAPPING: _swap,
+        CLEARING: _clear_standby,
+        STARTING: _await_tasks,
+    }[op.step]
+    data = steps.data_of(op, _Data)
+    return decide(view, op, data, _volume(view, data))
+
+
+def continued(op: Operation) -> Operation:
+    """A part that is ``STAGED`` or ``CHECKED``, at its next step."""
+    if op.step == STAGED:
+        return _stopping(op, steps.data_of(op, _Data))
+    return advanced(op, SWAPPING, is_committed=True)
+
+
+def cleanup(_view: View, op: Operation) -> Sequence[Order]:
+    """Removes the restored data unless it has become the volume's."""
+    data = steps.data_of(op, _Data)
+    return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
+
+
+def _volume(view: View, data: _Data) -> Volume:
+    if (volume := view.volumes.get(data.volume_id)) is None:
+        raise FailedPrecondition(f"volume {data.swap.name} was moved or removed meanwhile")
+    return volume
+
+
+def _order(data: _Data, action: Action[Swap, Any]) -> Order:
+    return Order.of(data.node_id, action, data.swap)
+
+
+def _stopping(op: Operation, data: _Data) -> Operation:
+    stops = tuple(volume_id(data.node_id, name) for name in (data.swap.name, data.swap.incoming))
+    return advanced(op, STOPPING, stops=stops)
+
+
+def _staged(op: Operation, data: _Data) -> Operation:
+    return advanced(op, STAGED) if op.spec.parent else _stopping(op, data)
+
+
+def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
+    if volume.node_id != data.node_id and (room := making_room(view, op, data.node_id, [data.swap.name])):
+        return room
+    following = advanced(op, RESTORING) if data.swap.is_staged else _staged(op, data)
+    return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
+
+
+def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wait:
+    order = RestoreOrder(volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels)
+    job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
+    return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: _staged(op, data))
+
+
+def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        volume = _volume(tx.view, data)
+        if volume.node_id != data.node_id:
+            _require_free(tx.view, data.swap.name, data.node_id)
+        swap = replace(
+            data.swap, inode=result_of(actions.CHECK_REPLACEMENT, results[0]), epoch=volume.replication.epoch + 1
+        )
+        checked = advanced(op, CHECKED, replace(data, swap=swap))
+        return checked if op.spec.parent else continued(checked)
+
+    return Run([_order(data, actions.CHECK_REPLACEMENT)], then)
+
+
+def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait:
+    if data.node_id in view.nodes and is_gone(view, data.node_id):
+        return Wait(f"{name_of_node(view, data.node_id)}, which is down")
+
+    def again(reason: str) -> Operation:
+        if data.swap_attempts + 1 >= MAX_SWAP_ATTEMPTS:
+            return steps.aborted(op, f"{reason}; nothing was swapped unless volume {data.swap.kept} is new")
+        return advanced(op, SWAPPING, replace(data, swap_attempts=data.swap_attempts + 1))
+
+    return Run(
+        [_order(data, actions.SWAP_REPLACEMENT)],
+        lambda tx, results: _swapped(tx, op, data, result_of(actions.SWAP_REPLACEMENT, results[0])),
+        on_error=again,
+    )
+
+
+def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) -> Operation:
+    before, name = _volume(tx.view, data), data.swap.name
+    volume = replace(
+        before,
+        has_data=True,
+        is_missing=False,
+        mount_point="",
+        replication=_without_standby(before, data, former),
+        replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),
+    )
+    if (other := tx.view.volumes.get(volume_id(data.node_id, data.swap.incoming))) is not None:
+        size_bytes = max(before.settings.size_bytes, other.settings.size_bytes)
+        volume = replace(volume, settings=replace(before.settings, size_bytes=size_bytes))
+    _record_kept(tx, data, before, other, former)
+    warnings = op.warnings
+    if before.node_id == data.node_id:
+        tx.update(volume)
+    else:
+        old = f"{hostname_of(tx.view, before)}/{name}-unsent"
+        fate = "" if is_path(name) else f": if that returns, it keeps it as {old}"
+        warnings += (f"the replaced data stays on its host{fate}",)
+        volume = replace(volume, outdated=with_own_copy(tx, before))
+        volume = hand_over(tx, volume, data.node_id, volume.replication)
+    _forget_obstacles(tx, volume)
+    standby_node_id = before.replication.standby_node_id
+    data = replace(
+        data,
+        volume_id=volume.id,
+        standby_node_id=standby_node_id,
+        is_standby_last_copy=former is not FormerData.INTACT or before.node_id != data.node_id,
+    )
+    # This lock keeps the next round from overwriting the standby.
+    locked = (*op.spec.volumes, volume_id(standby_node_id, name)) if standby_node_id else op.spec.volumes
+    return advanced(
+        op,
+        CLEARING if standby_node_id else STARTING,
+        data,
+        spec=replace(op.spec, volumes=tuple(dict.fromkeys(locked))),
+        stops=(),
+        result=""
+        if former is FormerData.MISSING
+        else on_host(name_of_node(tx.view, data.node_id), data.swap.kept),
+        warnings=warnings,
+    )
+
+
+def _without_standby(before: Volume, data: _Data, former: FormerData) -> Replication:
+    """The standby has the replaced data, so it no longer counts."""
+    old = before.replication
+    new = Replication(epoch=max(data.swap.epoch, old.epoch))
+    if old.synchronous is None or before.node_id != data.node_id:
+        return new
+    # Unless the host has kept the replaced data, the standby has to.
+    decide = decisions.replaced if former is FormerData.INTACT else decisions.kept
+    state = decide(old.synchronous) if before.is_on_drbd else old.synchronous
+    return replace(new, synchronous=state, sync_status=old.sync_status)
+
+
+def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
+    """Tasks may have waited because the data was lost. The scheduler says again what still holds them."""
+    for claim in volume.claims:
+        for task in list(tx.view.tasks.by_slot(claim.service_id, claim.slot)):
+            if task.is_wanted and not task.is_placed and task.status.err:
+                tx.update(replace(task, status=replace(task.status, err="")))
+
+
+def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | None, former: FormerData) -> None:
+    """Stores the volume with the replaced data, so that its size counts and it is known while its node is down."""
+    size_bytes, file_system = before.settings.size_bytes, before.settings.file_system
+    if other is not None and former is FormerData.MISSING:
+        tx.delete(other)
+    elif other is not None:
+        settings = replace(other.settings, size_bytes=size_bytes)
+        tx.update(replace(other, settings=settings, replacement=Replacement(at=tx.now)))
+    elif former is not FormerData.MISSING:
+        kept = Volume(
+            id=volume_id(data.node_id, data.swap.kept),
+            spec=VolumeSpec(name=data.swap.kept, labels=data.swap.kept_labels),
+            node_id=data.node_id,
+            uid=new_id(),
+            settings=VolumeSettings(size_bytes=size_bytes, file_system=file_system),
+            has_data=True,
+        )
+        put_volume(tx, kept)
+
+
+def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
+    """Deletes the standby, which makes room for the next one, or keeps it as an ordinary volume. If its node does
+    not answer, ``standby.decisions`` sees to it later."""
+    following, node_id = advanced(op, STARTING), data.standby_node_id
+    if is_gone(view, node_id):
+        return Run((), lambda _tx, _results: following)
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        if data.is_standby_last_copy and (name := result_of(actions.RELEASE_REPLICA, results[0])):
+            ref = on_host(name_of_node(tx.view, node_id), one_line(name, _MAX_NAME_CHARS))
+            return replace(
+                following, warnings=(*op.warnings, f"the standby of the replaced data is kept as {ref}")
+            )
+        return following
+
+    action: Action[ReplicaOrder, Any] = (
+        actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA
+    )
+    return Run(
+        [Order.of(node_id, action, replica_order(volume, node_id))], then, on_error=lambda _reason: following
+    )
+
+
+def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | Wait:
+    warnings = list(op.warnings)
+    for claim in volume.claims:
+        tasks = view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id)
+        wanted = [task for task in tasks if task.is_wanted]
+        if not wanted or any(task.status.state in (TaskState.RUNNING, TaskState.COMPLETE) for task in wanted):
+            continue
+        # What has failed before the swap says nothing about the new data.
+        since = volume.replacement.at if volume.replacement is not None else op.created_at
+        tried = [task for task in tasks if task.is_wanted or task.created_at >= since]
+        reasons = (t.waiting_for or ("" if t.status.err.startswith(HELD) else t.status.err) for t in tried)
+        obstacle = "its node is down" if is_gone(view, volume.node_id) else next(filter(None, reasons), "")
+        name = f"{claim.service_name}.{wanted[0].slot_name}"
+        if not obstacle:
+            return Wait(f"task {name}")
+        warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {claim.service_name}'")
+    return Run((), lambda _tx, _results: steps.completed(replace(op, warnings=tuple(warnings)), op.result))

@@ -1,0 +1,169 @@
+"""The operation that makes a new volume from a backup or an archive. Pure.
+
+The volume is stored from the start, so that tasks which mount it wait for it. If the restore fails,
+``schedule.failed_restores`` finds the record.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Node, Volume, VolumeSpec
+from pyswarm.common.types.backup import Backup, ReadOrder, RestoreOrder
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess
+from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
+from pyswarm.common.types.replication import ReplicaOrder, Replication
+from pyswarm.common.types.volume import RemovedVolume, Replacement, RestoreState, VolumeSettings
+from pyswarm.common.volumes.epochs import epoch_label, successor_epoch
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import with_history
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import forget_given_up, given_up_on, with_passed_over_copies
+from pyswarm.manager.resources.volume_records.successors import as_restored
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backupstores import grant
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.handover import hand_over
+from pyswarm.manager.volume_data.operations.path_targets import (
+    making_room,
+    note_inner_copies,
+    require_paths,
+)
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.proto import jobs as actions
+
+_SETTING_ASIDE, _RESTORING = "renaming data that was given up", "restoring"
+_MAX_NAME_CHARS = 255
+
+
+class _Data(records.RepositoryUser, frozen=True, kw_only=True):
+    volume: Volume
+    backup: Backup | None
+    sender: StreamEnd | None
+    replaces: str
+
+
+def begin(
+    tx: Transaction,
+    source: Backup | StreamEnd,
+    spec: VolumeSpec,
+    settings: VolumeSettings,
+    node: Node,
+    *,
+    replaces: str = "",
+) -> Operation:
+    """Starts a restore from a backup, or from the archive that the gateway at ``source`` sends.
+
+    ``replaces`` is the ID of a lost volume of the same name, whose slots and ``uid`` the new one gets.
+    """
+    steps.require_upgraded(node)
+    require_paths(tx.view, node, [spec.name])
+    name = on_host(node.description.hostname or node.id, spec.name)
+    if (lost := tx.view.volumes.get(replaces)) is not None and tx.can_store(features.OUTDATED_COPIES):
+        spec = replace(spec, labels=spec.labels | epoch_label(lost.uid, successor_epoch(lost), spec.name))
+        node_ids = tuple(sorted({*lost.replication.restore_node_ids, node.id}))
+        tx.update(replace(lost, replication=replace(lost.replication, restore_node_ids=node_ids)))
+    volume = Volume(
+        id=volume_id(node.id, spec.name),
+        spec=spec,
+        node_id=node.id,
+        settings=settings,
+        restore=RestoreState.RUNNING,
+    )
+    steps.require_idle(tx.view, volume.id)
+    if (present := tx.view.volumes.get(volume.id)) is None:
+        tx.create(volume)
+    elif present.restore is RestoreState.FAILED:
+        tx.update(replace(volume, version=present.version))
+    else:
+        raise AlreadyExists(f"volume {name} already exists: choose another name, or add --replace")
+    # Only now may the tasks that wait for a failed attempt on another node lose its record.
+    for other in [] if replaces else tx.view.volumes.named(spec.name):
+        if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
+            tx.delete(other)
+    backup, sender = (source, None) if isinstance(source, Backup) else (None, source)
+    repository = backup.repository if backup is not None else Repository()
+    volume = volume if replaces else as_restored(tx.view, volume, backup)
+    data = _Data(repository=repository, volume=volume, backup=backup, sender=sender, replaces=replaces)
+    locked = (volume.id, replaces) if replaces else (volume.id,)
+    about = OperationSpec(kind=records.RESTORE, name=name, labels=records.stack_label(spec.labels), volumes=locked)
+    step = _SETTING_ASIDE if replaces and given_up_on(tx.view, node.id, spec.name) else _RESTORING
+    return steps.begin(tx, about, data, step, stops=(volume.id,), preempt=bool(replaces))
+
+
+def begin_recovery(tx: Transaction, lost: Volume, backup_id: str, node_id: str) -> Operation:
+    """Starts to replace a lost volume by one of its backups, on another node."""
+    backup, node = records.find_backup(tx.view, backup_id), tx.view.nodes.find(node_id)
+    return begin(tx, backup, lost.spec, lost.settings, node, replaces=lost.id)
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """There is one job, unless the node still has a volume of that name which was given up."""
+    data = steps.data_of(op, _Data)
+    volume = data.volume
+    if op.step == _SETTING_ASIDE and (removed := given_up_on(view, volume.node_id, volume.spec.name)):
+        return _set_aside(op, removed)
+    if (room := making_room(view, op, volume.node_id, [volume.spec.name])) is not None:
+        return room
+    order = RestoreOrder(volume=volume.spec.name, settings=volume.settings, labels=volume.spec.labels)
+    orders = [job(view, op, volume.node_id, order, data.backup or data.sender)]
+    return records.wait_for_pruning(view, op) or Run(orders, lambda tx, _results: _restored(tx, op, data))
+
+
+def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        forget_given_up(tx, removed)
+        name = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_NAME_CHARS)
+        note = f"the data that was given up in {op.spec.name} is kept there as {name}"
+        return replace(steps.advanced(op, _RESTORING), warnings=(note,) if name else ())
+
+    order = ReplicaOrder(uid=removed.uid, name=removed.name, epoch=removed.epoch + 1)
+    return Run([Order.of(removed.given_up_on, actions.SET_ASIDE_BY_NAME, order)], then)
+
+
+def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Backup | StreamEnd | None) -> Order:
+    """Has a node create the order's volume from ``source``."""
+    if isinstance(source, Backup):
+        access = grant(view, source.repository, node_id, RepositoryAccess.READ, op.id)
+        order = replace(order, backup=ReadOrder(backup=source, grant=access))
+    elif source is not None:
+        order = replace(order, archive=replace(source, id=op.id))
+    return Order.of(node_id, actions.RESTORE_BACKUP, order)
+
+
+def cleanup(_view: View, op: Operation) -> Sequence[Order]:
+    """Removes the volume from its node, if this operation has made it."""
+    volume = steps.data_of(op, _Data).volume
+    return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]
+
+
+def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
+    """Whether a newer copy could not be used. It has writes that the volume will lack, so it has to be kept, and
+    must not count as a copy any more."""
+    has_newer = any(copy.at > backup.fresh_at for copy in copies_of(tx.view, lost))
+    return has_newer and tx.can_store(features.REPLACED_VOLUMES)
+
+
+def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
+    volume, lost = tx.view.volumes.get(data.volume.id), tx.view.volumes.get(data.replaces)
+    if volume is None:
+        raise FailedPrecondition(f"volume {op.spec.name} was removed meanwhile")
+    if lost is None:
+        volume = replace(volume, uid=volume.uid or data.volume.uid, replication=data.volume.replication)
+        volume = with_history(tx, volume, data.backup)
+        tx.update(replace(volume, uid=volume.uid or new_id(), has_data=True, restore=RestoreState.COMPLETE))
+    else:
+        outdated = with_passed_over_copies(tx, lost)
+        note_inner_copies(tx, lost, volume.node_id)
+        volume = hand_over(tx, lost, volume.node_id, Replication(epoch=successor_epoch(lost)))
+        if data.backup is not None and _passes_over_copy(tx, lost, data.backup):
+            volume = replace(volume, replacement=Replacement(at=tx.now, backup_id=data.backup.original_id))
+        # It belongs to the lost volume's slots, so further replicas are not pinned to it.
+        tx.update(replace(volume, uid=lost.uid or new_id(), restore=RestoreState.NONE, outdated=outdated))
+    return steps.completed(op, op.spec.name)

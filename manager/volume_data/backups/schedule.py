@@ -1,0 +1,65 @@
+"""Decides when removed backups and the records of failed restores are deleted. Pure."""
+
+from datetime import datetime, timedelta
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import Repository
+from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.volume import RestoreState
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.prune import lock_of
+from pyswarm.manager.volume_data.operations.steps import running_on, unfinished
+
+RETRY_PRUNING_AFTER = timedelta(minutes=30)
+
+
+def latest_operations(view: View, kind: str) -> dict[str, Operation]:
+    """The latest operation of a kind on each volume, as far as operations are kept."""
+    of_kind = (op for op in view.operations.values() if op.spec.kind == kind and not op.spec.is_for_deployment)
+    return {locked: op for op in sorted(of_kind, key=lambda op: op.created_at) for locked in op.spec.volumes}
+
+
+def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
+    """The removed backups to delete now, by repository: none of a volume whose backups an operation uses, and
+    none on a node that is down, for which restores from other hosts would wait."""
+    removed: dict[Repository, list[Backup]] = {}
+    for backup in view.backups.values():
+        holder = view.nodes.get(backup.repository.node_id)
+        if backup.is_removed and (holder is None or not holder.status.is_away):
+            removed.setdefault(backup.repository, []).append(backup)
+    used, attempts = records.uids_of(unfinished(view)), latest_operations(view, records.PRUNE)
+    due = []
+    for repository, backups in removed.items():
+        attempt = attempts.get(lock_of(backups[0]))
+        # A user who removes a further backup may be making room in a store that is full.
+        waits = (
+            attempt is not None
+            and attempt.state is not OperationState.COMPLETED
+            and now < attempt.updated_at + RETRY_PRUNING_AFTER
+            and all(backup.updated_at <= attempt.created_at for backup in backups)
+        )
+        if not waits and repository.volume_id not in used:
+            used.add(repository.volume_id)
+            due.append(backups)
+    return due
+
+
+def failed_restores(view: View) -> list[Volume]:
+    """The records of volumes whose restore has failed or was cancelled."""
+    running = (volume for volume in view.volumes.values() if volume.restore is RestoreState.RUNNING)
+    return [volume for volume in running if running_on(view, volume.id) is None]
+
+
+def must_stay(view: View, volume: Volume) -> bool:
+    """Whether a failed restore keeps its record. Without it, a task could start on what the node could not remove,
+    and one that waits would get an empty volume."""
+    attempt, name = latest_operations(view, records.RESTORE).get(volume.id), volume.spec.name
+    return (attempt is not None and bool(attempt.warnings)) or any(
+        any(spec.name == name for spec in named_volumes(task))
+        and not view.volumes.claimed_by(claim_of(task), name)
+        for task in view.tasks.values()
+        if task.is_wanted and task.slot and not task.is_placed
+    )

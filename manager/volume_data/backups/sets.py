@@ -1,0 +1,138 @@
+"""Backup sets: which volumes are backed up at one moment, and which backups show one moment. Pure."""
+
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup, BackupResult, Survey
+from pyswarm.common.types.volume import ExceededPause, Obstacle
+from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.writers import joined, writers_of
+from pyswarm.manager.volume_data.backups import defaults
+
+#: One transaction changes a backup and a volume for each.
+MAX_MEMBERS = 64
+
+#: How a set names a backup, and any copy of it: by its volume's ``uid`` and its ``started_at``.
+Key = tuple[str, datetime]
+
+
+class Member(NamedTuple):
+    """A volume of a set that is about to be made."""
+
+    volume: Volume
+    survey: Survey
+    is_default: bool
+    #: The backup that has its present data, if there is one.
+    unchanged: Backup | None = None
+
+
+def key_of(backup: Backup) -> Key:
+    """Its name in sets."""
+    return backup.repository.volume_id, backup.started_at
+
+
+def is_one_set(backups: Collection[Backup]) -> bool:
+    """Whether they all show the same moment."""
+    keys = set(map(key_of, backups))
+    return any(keys <= backup.backup_set.items() for backup in backups)
+
+
+def can_join(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
+    """Whether a volume with these backups belongs in sets: it has a schedule, which allows what a set needs."""
+    is_default = defaults.applies(view, volume, backups)
+    if is_default and defaults.obstacle_of(volume) is not Obstacle.NONE:
+        return False
+    may_pause = has_snapshots(volume.settings) or bool(pause_limit_s(volume, is_default=is_default))
+    return may_pause and bool(defaults.interval_s(view, volume, backups))
+
+
+def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
+    """The volumes by the tasks that are paused for them."""
+    return joined(volumes, partial(writers_of, view))
+
+
+def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
+    """The volumes by their sets: those of a group or of one writer, if they are on the same node. A task whose
+    volumes need a long pause has its own set, so that the rest of its group is not paused for so long."""
+    slow_ids = {each.id for part in by_writers(view, volumes) if any(map(is_slow, part)) for each in part}
+    groups = Groups(view.services.values(), view.volumes.values()).without_proxies
+    first_of_group: dict[str, str] = {}
+
+    def keys_of(volume: Volume) -> Iterator[Hashable]:
+        if volume.id not in first_of_group:
+            first_of_group.update((each.id, volume.id) for each in groups.of_volume(volume).volumes)
+        group = () if volume.id in slow_ids else (first_of_group[volume.id],)
+        return ((volume.node_id, key) for key in (*group, *writers_of(view, volume)))
+
+    for part in joined(volumes, keys_of):
+        yield from (part[start : start + MAX_MEMBERS] for start in range(0, len(part), MAX_MEMBERS))
+
+
+def pause_limit_s(volume: Volume, *, is_default: bool) -> float:
+    """For how long the volume's schedule may pause its writers; 0 also if a snapshot makes that unnecessary."""
+    if is_default or has_snapshots(volume.settings):
+        return defaults.max_pause_s(volume)
+    return volume.settings.backup_max_pause_s
+
+
+def is_slow(volume: Volume) -> bool:
+    """Whether a pause was too short for it, so that it does not follow the more frequent schedule of another."""
+    return bool(volume.exceeded_pause.pause_s) and not has_snapshots(volume.settings)
+
+
+def after_pause(member: Member, limit_s: float, result: BackupResult) -> Volume:
+    """The member's volume with what a set's pause of at most ``limit_s`` has shown."""
+    volume = member.volume
+    if result.snapshot is not None:
+        is_calm = result.pause_s < volume.exceeded_pause.pause_s / 2
+        return replace(volume, exceeded_pause=ExceededPause()) if is_calm else volume
+    if has_snapshots(volume.settings) or limit_s < volume.exceeded_pause.pause_s:
+        return volume
+    volume = replace(volume, exceeded_pause=ExceededPause(pause_s=limit_s, size_bytes=member.survey.size_bytes))
+    is_busy = member.is_default and not defaults.max_pause_s(volume)
+    return replace(volume, unprotected=Obstacle.BUSY) if is_busy else volume
+
+
+class SetIndex:
+    """The sets among some backups. A set is known as long as any backup that was made for it is there."""
+
+    def __init__(self, backups: Iterable[Backup]) -> None:
+        self._backups: dict[Key, list[Backup]] = {}
+        #: By the ``uid`` of each member.
+        self._sets: dict[str, dict[frozenset[Key], datetime]] = {}
+        for backup in backups:
+            self._backups.setdefault(key_of(backup), []).append(backup)
+            members = frozenset(backup.backup_set.items())
+            for uid in backup.backup_set:
+                self._sets.setdefault(uid, {})[members] = backup.made_at
+
+    def of_volume(self, uid: str) -> list[tuple[datetime, dict[str, list[Backup]]]]:
+        """The sets that have a backup of the volume, oldest first: when each was made, and by ``uid`` the members
+        that are left, each with its copies."""
+        found = (
+            (at, {key[0]: self._backups[key] for key in members if key in self._backups})
+            for members, at in sorted(self._sets.get(uid, {}).items(), key=lambda each: each[1])
+        )
+        return [(at, members) for at, members in found if uid in members]
+
+    def newest(self) -> Iterator[Backup]:
+        """The members of each volume's newest set that has any other left."""
+        for uid in self._sets:
+            for members in [members for _, members in self.of_volume(uid) if len(members) > 1][-1:]:
+                yield from (backup for copies in members.values() for backup in copies)
+
+    def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
+        """The other backups all of whose sets lose a member with these."""
+        ids = {backup.id for backup in removed}
+        gone = {key for key, copies in self._backups.items() if all(each.id in ids for each in copies)}
+        for key in self._backups.keys() - gone:
+            own = [each for each in self._sets.get(key[0], ()) if key in each and each <= self._backups.keys()]
+            if own and not any(map(gone.isdisjoint, own)):
+                yield from (each for each in self._backups[key] if each.id not in ids)

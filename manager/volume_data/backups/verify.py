@@ -1,0 +1,127 @@
+"""The operation that looks for damage in a backup, or in a part of its repository. Pure."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.text import one_line
+from pyswarm.common.types.backup import Backup, BackupState, CheckOrder, ReadOrder
+from pyswarm.common.types.backup_store import RepositoryAccess
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.volume_data.backups import damage, records
+from pyswarm.manager.volume_data.backupstores import grant
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.proto import jobs as actions
+
+_MAX_FINDING_CHARS = 300
+
+
+class _Data(records.RepositoryUser, frozen=True, kw_only=True):
+    backup: Backup
+    node_id: str
+    #: 0 to read all of the backup.
+    parts: int = 0
+    #: How many parts of the repository were read before.
+    checked_parts: int = 0
+    #: The other copies of the backup, which are read next.
+    later: tuple[Backup, ...] = ()
+    #: The damage in those that were read before.
+    findings: tuple[str, ...] = ()
+
+
+def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
+    """Has a node read all of a backup, on each host that is up. The operation fails if a copy is damaged."""
+    spec = OperationSpec(kind=records.VERIFY, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels)
+    others = (each for each in records.all_copies(tx.view, backup) if each.id != backup.id)
+    later = tuple(each for each in others if records.is_reachable(tx.view, each.repository))
+    data = _Data(repository=backup.repository, backup=backup, node_id=node_id, later=later)
+    return steps.begin(tx, spec, data, "reading")
+
+
+def begin_in_background(tx: Transaction, check: damage.Check, leader_id: str) -> Operation:
+    """The operation completes whatever it finds, so its failure means that nothing is known."""
+    backup, repository = check.backup, check.backup.repository
+    spec = OperationSpec(
+        kind=records.VERIFY,
+        name=on_host(backup.spec.hostname, backup.spec.name),
+        labels=backup.spec.labels,
+        volumes=(damage.check_lock(repository),),
+    )
+    data = _Data(
+        repository=repository,
+        backup=backup,
+        node_id=records.nearest_manager(tx.view, repository, leader_id),
+        parts=check.parts,
+        checked_parts=max(each.checked_parts for each in records.in_repository(tx.view, repository)),
+    )
+    return steps.begin(tx, spec, data, "reading")
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """There is one job."""
+    data = steps.data_of(op, _Data)
+    access = grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id)
+    node = view.nodes.get(data.node_id)
+    if data.parts:
+        part = CheckOrder(grant=access, part=data.checked_parts % data.parts + 1, parts=data.parts)
+        job = Order.of(data.node_id, actions.CHECK_BACKUPS, part)
+    elif node is not None and read_by(node.description) >= features.CHECKED_BACKUPS and damage.is_supported(view):
+        job = Order.of(
+            data.node_id, actions.CHECK_BACKUPS, CheckOrder(grant=access, snapshot=data.backup.snapshot)
+        )
+    else:
+        job = Order.of(data.node_id, actions.VERIFY_BACKUP, ReadOrder(backup=data.backup, grant=access))
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        finding = one_line(results[0].decode(errors="replace"), _MAX_FINDING_CHARS)
+        (_note_part if data.parts else _note_backup)(tx, data, finding)
+        findings = (*data.findings, finding) if finding else data.findings
+        if finding:
+            damage.mark_suspects(tx)
+        if data.later:
+            backup, later = data.later[0], data.later[1:]
+            following = replace(data, repository=backup.repository, backup=backup, later=later, findings=findings)
+            return steps.advanced(op, op.step, following)
+        if not findings:
+            return steps.completed(op, data.backup.original_id)
+        if op.spec.volumes:
+            return steps.completed(replace(op, warnings=(f"damage was found: {finding}",)))
+        has_good = records.existing(tx.view, records.all_copies(tx.view, data.backup))
+        what = "one copy of the backup" if has_good else "the backup"
+        return steps.aborted(op, f"{what} is damaged, and 'pyswarm status' says what to do: {findings[0]}")
+
+    return records.wait_for_pruning(view, op) or Run([job], then)
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """The job cleans up its node."""
+    return ()
+
+
+def _note_backup(tx: Transaction, data: _Data, finding: str) -> None:
+    if (backup := tx.view.backups.get(data.backup.id)) is None:
+        return
+    if not finding:
+        if backup.is_repository_damaged:
+            backup = damage.marked(backup, BackupState.GOOD, tx.now)
+        tx.update(replace(backup, verified_at=tx.now))
+    elif backup.state is not BackupState.MISSING:
+        tx.update(damage.marked(backup, BackupState.DAMAGED, tx.now))
+
+
+def _note_part(tx: Transaction, data: _Data, finding: str) -> None:
+    earlier = [b for b in records.in_repository(tx.view, data.repository) if b.state is BackupState.GOOD]
+    if finding:
+        for backup in earlier[-1:]:
+            tx.update(damage.marked(backup, BackupState.SUSPECT, tx.now))
+        return
+    # On many backups, as retention may remove any of them before the next check.
+    for backup in [each for each in earlier if each.made_at <= data.backup.made_at][-(MAX_CHANGES - 1) :]:
+        verified_at = tx.now if data.parts == 1 else backup.verified_at
+        checked_parts = data.checked_parts + 1
+        tx.update(replace(backup, checked_at=tx.now, checked_parts=checked_parts, verified_at=verified_at))

@@ -1,0 +1,57 @@
+"""The leader's loop that verifies backups in the background."""
+
+from pyswarm.common.errors import FailedPrecondition, LimitReached
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import timestamp
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation
+from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.volume_data.backups import damage, verify
+
+log = get_logger("backups")
+
+CHECK_INTERVAL_S = 60.0
+
+
+class VerificationLoop(StoreLoop):
+    """``node_id`` is the leader's own node."""
+
+    name = "backup-verification"
+
+    def __init__(self, store: Store, clock: Clock, node_id: str) -> None:
+        super().__init__(store, clock)
+        self._node_id = node_id
+        self._check_at_s = 0.0
+        self._doubted_ids: set[str] = set()
+
+    async def begin(self, view: View) -> None:
+        self._check_at_s = 0.0
+
+    def handle(self, event: Event) -> None:
+        obj = event.obj
+        if isinstance(obj, Backup) or (isinstance(obj, Operation) and obj.state.ended):
+            self._check_at_s = 0.0
+        elif isinstance(obj, Operation) and (doubted := damage.doubted_by(self.store.view, obj)) is not None:
+            self._doubted_ids.add(doubted.id)
+
+    async def tick(self) -> None:
+        if not len(self.store.view.backups):
+            return
+        if self.clock.monotonic() >= self._check_at_s:
+            self._check_at_s = self.clock.monotonic() + CHECK_INTERVAL_S
+            try:
+                while damage.unmarked(self.store.view):
+                    await self.store.update(damage.mark_suspects, reason="damaged backups")
+                if damage.due_check(self.store.view, timestamp(self.clock.now()), self._doubted_ids) is not None:
+                    self._doubted_ids.discard(await self.store.update(self._begin_check, reason="verification"))
+            except (FailedPrecondition, LimitReached) as exc:
+                log.warning("the verification of backups has to wait", reason=str(exc))
+        self.wake_in(self._check_at_s - self.clock.monotonic())
+
+    def _begin_check(self, tx: Transaction) -> str:
+        """Returns the backup's ID."""
+        if (check := damage.due_check(tx.view, tx.now, self._doubted_ids)) is None:
+            return ""
+        verify.begin_in_background(tx, check, self._node_id)
+        return check.backup.id

@@ -1,0 +1,111 @@
+"""Chooses the store for a volume's backup. Pure."""
+
+import hashlib
+import math
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.errors import NotFound
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Node, NodeAvailability, NodeRole, NodeState
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+
+
+def stores_of(view: View) -> BackupStores:
+    """The swarm's stores and its recovery key."""
+    return view.cluster.backup_stores if view.cluster is not None else BackupStores()
+
+
+def require_store(view: View, name: str) -> BackupStore:
+    """The S3 store of that name. Raises NotFound."""
+    for store in stores_of(view).stores:
+        if store.name == name:
+            return store
+    raise NotFound(f"backup store {excerpt(name)} not found: 'pyswarm backup store ls' lists the stores")
+
+
+class Choice(NamedTuple):
+    """Where a backup goes. Without room it is still the best place, as a backup may be smaller than its files."""
+
+    repository: Repository
+    has_room: bool = True
+    warning: str = ""
+
+
+def choose_repository(
+    view: View,
+    volume_id: str,
+    volume_node_id: str,
+    store_name: str = "",
+    previous: Backup | None = None,
+    size_bytes: int = 0,
+) -> Choice:
+    """Where the next backup of a volume of that size goes. Raises NotFound for an unknown ``store_name``.
+
+    Without a name it is the first S3 store, or else the disk of another manager, of another node, or of the
+    volume's own host. A node that has the ``previous`` backup is kept, so that the backup is incremental.
+    """
+    stores = (require_store(view, store_name),) if store_name else stores_of(view).stores
+    if stores:
+        return Choice(Repository(store=stores[0].name, volume_id=volume_id))
+    stored_bytes = {}
+    if previous is not None:
+        copies = (b for b in view.backups.values() if b.original_id == previous.original_id and b.is_good)
+        stored_bytes = {each.repository.node_id: each.snapshot.size_bytes for each in (previous, *copies)}
+
+    def has_room(node_id: str) -> bool:
+        return free_bytes(view, node_id) > max(size_bytes - stored_bytes.get(node_id, 0), 0)
+
+    def rank(node: Node) -> tuple[bool, bool, bool, bool, bytes]:
+        return (
+            not has_room(node.id),
+            node.spec.role is not NodeRole.MANAGER,
+            node.spec.availability is NodeAvailability.DRAIN,
+            node.id not in stored_bytes,
+            # Spreads the volumes over equal nodes.
+            hashlib.sha256(f"{volume_id} {node.id}".encode()).digest(),
+        )
+
+    if (best := min(_other_hosts(view, volume_node_id), key=rank, default=None)) is not None:
+        return Choice(Repository(node_id=best.id, volume_id=volume_id), has_room(best.id))
+    warning = (
+        "the backup is on the same host as the volume, and is lost with it: no other node can keep it. "
+        "Add a node, or a store with 'pyswarm backup store add'"
+    )
+    return Choice(Repository(node_id=volume_node_id, volume_id=volume_id), has_room(volume_node_id), warning)
+
+
+def free_bytes(view: View, node_id: str) -> float:
+    """What backups may take of a node's disk, above the space that it keeps free. Unlimited if it has not said."""
+    node = view.nodes.get(node_id)
+    space = node.description.volume_space if node is not None else None
+    return math.inf if space is None else space.free_bytes
+
+
+def has_other_host(view: View, volume_node_id: str) -> bool:
+    """Whether any other node can keep backups now."""
+    return any(_other_hosts(view, volume_node_id))
+
+
+def is_elsewhere(view: View, repository: Repository, volume_node_id: str) -> bool:
+    """Whether the repository could be read after the loss of the volume's host."""
+    is_other = repository.node_id != volume_node_id and not is_gone(view, repository.node_id)
+    return bool(repository.store) or is_other
+
+
+def _other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
+    return (node for node in view.nodes.values() if node.id != volume_node_id and keeps_backups(node))
+
+
+def keeps_backups(node: Node) -> bool:
+    """Whether the node can take backups now."""
+    # After an election nodes are disconnected for a moment, which is no reason to begin a full copy elsewhere.
+    return (
+        node.status.state in (NodeState.READY, NodeState.DISCONNECTED)
+        and read_by(node.description) >= features.VOLUME_JOBS
+    )

@@ -1,0 +1,71 @@
+"""Gives nodes access to single repositories, and checks it."""
+
+import hmac
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.backupstores.keys import derive, new_recovery_key, repository_password
+from pyswarm.common.errors import PermissionDenied, Unavailable
+from pyswarm.common.types import NodeRole
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.volume_data.backupstores.choice import stores_of
+
+
+async def ensure_recovery_key(store: Store) -> str:
+    """Returns the recovery key, which never changes. Makes it if an earlier release has left the swarm without."""
+
+    def build(tx: Transaction) -> None:
+        cluster = tx.view.cluster
+        if cluster is not None and not cluster.backup_stores.recovery_key:
+            stores = replace(cluster.backup_stores, recovery_key=new_recovery_key())
+            tx.update(replace(cluster, backup_stores=stores))
+
+    if not stores_of(store.view).recovery_key:
+        await store.update(build, reason="recovery key")
+    return recovery_key_of(store.view)
+
+
+def recovery_key_of(view: View) -> str:
+    """Raises Unavailable before ``ensure_recovery_key``, and on a manager that has not heard of that yet."""
+    if key := stores_of(view).recovery_key:
+        return key
+    raise Unavailable("this manager does not have the swarm's recovery key yet")
+
+
+def grant(
+    view: View, repository: Repository, node_id: str, access: RepositoryAccess, operation_id: str = ""
+) -> RepositoryGrant:
+    """What a node needs to use a repository. A worker's grant is valid while the operation runs, and never for
+    deleting."""
+    key = recovery_key_of(view)
+    # Nodes know no generations: to them, each is a repository of its own.
+    repository = replace(repository, volume_id=repository.directory, generation=0)
+    unsigned = RepositoryGrant(repository=repository, node_id=node_id, access=access, operation_id=operation_id)
+    password = repository_password(key, repository.volume_id)
+    return replace(unsigned, signature=_signature(key, unsigned), password=password)
+
+
+def check_grant(view: View, given: RepositoryGrant, node_id: str) -> None:
+    """Raises PermissionDenied unless the node, as its certificate names it, may use the grant now, and Unavailable
+    if this manager cannot tell yet."""
+    expected = _signature(recovery_key_of(view), given)
+    if given.node_id != node_id or not hmac.compare_digest(given.signature.encode(), expected.encode()):
+        raise PermissionDenied("this node was not given access to these backups")
+    node = view.nodes.get(node_id)
+    if node is not None and node.spec.role is NodeRole.MANAGER:
+        return
+    if given.access is RepositoryAccess.DELETE:
+        raise PermissionDenied("only managers may delete backups")
+    operation = view.operations.get(given.operation_id)
+    if operation is None:
+        raise Unavailable("this manager does not know the operation that needs these backups yet, or no longer")
+    if operation.state.ended:
+        raise PermissionDenied("the operation that needed these backups has ended")
+
+
+def _signature(recovery_key: str, given: RepositoryGrant) -> str:
+    where = given.repository
+    signed = (where.store, where.node_id, where.volume_id, given.node_id, given.access.value, given.operation_id)
+    return derive(recovery_key, "grant " + msgspec.json.encode(signed).decode())

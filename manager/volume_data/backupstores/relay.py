@@ -1,0 +1,192 @@
+"""Relays restic's requests to the store that has the repository, and authorizes each one.
+
+Any manager relays to S3. Only the leader relays to a node's disk, as only it can ask nodes.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from weakref import WeakValueDictionary
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.backupstores.keys import repository_password
+from pyswarm.common.backupstores.requests import (
+    DISK_SERVICE,
+    RELAY_SERVICE,
+    DiskRequest,
+    RelayRequest,
+    Request,
+    authorize,
+    execute,
+    read_file,
+)
+from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.errors import (
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    PyswarmError,
+    Unavailable,
+)
+from pyswarm.common.ids import new_id
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types.backup_store import Repository, RepositoryAccess
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.nodes.queries.broker import NodeUnreachable
+from pyswarm.manager.nodes.streams.hub import StreamHub
+from pyswarm.manager.volume_data.backupstores.buckets import Buckets
+from pyswarm.manager.volume_data.backupstores.choice import require_store
+from pyswarm.manager.volume_data.backupstores.grants import check_grant, recovery_key_of
+from pyswarm.proto.queries import REQUEST_REPOSITORY
+from pyswarm.proto.streams import PIECE_BYTES, ByteStream
+
+#: Each request in progress has a file in memory. The others wait, and one node cannot take all turns.
+MAX_REQUESTS, MAX_REQUESTS_PER_NODE = 8, 3
+#: A file may take any time between a node and this manager, as long as a piece of it moves in each such period.
+STALL_TIMEOUT_S = 120.0
+
+
+class _DiskCall:
+    """A request that a node was asked to carry out on its disk."""
+
+    def __init__(self, node_id: str, body: bytes) -> None:
+        self.node_id = node_id
+        self.body = body
+        self.stream: ByteStream | None = None
+        self.result: asyncio.Future[bytes | PyswarmError] = asyncio.get_running_loop().create_future()
+
+    def moved_bytes(self) -> int:
+        return self.stream.sent_bytes + self.stream.received_bytes if self.stream is not None else 0
+
+
+@asynccontextmanager
+async def while_moving(moved_bytes: Callable[[], int]) -> AsyncIterator[None]:
+    """Ends the block with TimeoutError after a period of ``STALL_TIMEOUT_S`` in which less than a piece moved."""
+    loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
+
+    def check(before_bytes: int) -> None:
+        nonlocal timer
+        if moved_bytes() - before_bytes < PIECE_BYTES:
+            timeout.reschedule(loop.time())
+        else:
+            timer = loop.call_later(STALL_TIMEOUT_S, check, moved_bytes())
+
+    async with asyncio.timeout(None) as timeout:
+        timer = loop.call_later(STALL_TIMEOUT_S, check, moved_bytes())
+        try:
+            yield
+        finally:
+            timer.cancel()
+
+
+class RepositoryRelay:
+    """``addr`` is where nodes reach this manager."""
+
+    def __init__(
+        self, store: Store, queries: QueryBroker, hub: StreamHub, buckets: Buckets, clock: Clock, addr: str
+    ) -> None:
+        self._store = store
+        self._queries = queries
+        self._clock = clock
+        self._addr = addr
+        self._turns = asyncio.Semaphore(MAX_REQUESTS)
+        self._node_turns: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._disk_calls: dict[str, _DiskCall] = {}
+        self._buckets = buckets
+        hub.serve(RELAY_SERVICE, self._serve_node)
+        hub.serve(DISK_SERVICE, self._serve_disk)
+
+    def open(
+        self, repository: Repository, access: RepositoryAccess
+    ) -> AbstractAsyncContextManager[ServedRepository]:
+        """Serves a repository to a restic that this manager runs itself."""
+
+        async def send(request: Request, body: bytes) -> bytes:
+            authorize(request, access)
+            return await self._execute(repository, access, request, body)
+
+        password = repository_password(recovery_key_of(self._store.view), repository.volume_id)
+        return serve_repository(send, password, self._clock)
+
+    async def send(self, repository: Repository, request: Request, body: bytes) -> bytes:
+        """Carries out a request of this manager itself, which may also use the records of backups."""
+        repository = replace(repository, volume_id=repository.directory, generation=0)
+        return await self._execute(repository, RepositoryAccess.DELETE, request, body)
+
+    async def _serve_node(self, node_id: str, encoded: bytes, stream: ByteStream) -> None:
+        try:
+            asked = msgspec.msgpack.decode(encoded, type=RelayRequest)
+        except UNREADABLE_DATA as exc:
+            raise InvalidArgument(f"the request cannot be read: {exc}") from exc
+        check_grant(self._store.view, asked.grant, node_id)
+        authorize(asked.request, asked.grant.access)
+        node_turns = self._node_turns.setdefault(node_id, asyncio.Semaphore(MAX_REQUESTS_PER_NODE))
+        try:
+            async with node_turns, self._turns:
+                async with while_moving(lambda: stream.received_bytes):
+                    body = await read_file(stream)
+                result = await self._execute(asked.grant.repository, asked.grant.access, asked.request, body)
+                async with while_moving(lambda: stream.sent_bytes):
+                    await stream.write(result)
+        except TimeoutError as exc:
+            raise Unavailable(f"a file of the backup has made no progress for {STALL_TIMEOUT_S:g} s") from exc
+
+    async def _execute(
+        self, repository: Repository, access: RepositoryAccess, request: Request, body: bytes
+    ) -> bytes:
+        if not repository.store:
+            return await self._execute_on_disk(repository, access, request, body)
+        try:
+            store = require_store(self._store.view, repository.store)
+        except NotFound as exc:
+            # To restic, NotFound would mean that the repository is empty.
+            raise FailedPrecondition(str(exc)) from exc
+        work = partial(execute, volume_id=repository.volume_id, access=access, request=request, body=body)
+        return await self._buckets.run(store, work)
+
+    async def _execute_on_disk(
+        self, repository: Repository, access: RepositoryAccess, request: Request, body: bytes
+    ) -> bytes:
+        node = self._store.view.nodes.get(repository.node_id)
+        if node is None:
+            raise FailedPrecondition(
+                f"node {repository.node_id}, whose disk has these backups, was removed: let its host join again"
+            )
+        asked = DiskRequest(new_id(), self._addr, repository.volume_id, access, request)
+        call = self._disk_calls[asked.id] = _DiskCall(node.id, body)
+        try:
+            await self._queries.ask(node.id, REQUEST_REPOSITORY, asked)
+            async with while_moving(call.moved_bytes):
+                result = await call.result
+        except (NodeUnreachable, TimeoutError) as exc:
+            reason = str(exc) or "the node does not answer"
+            raise Unavailable(f"cannot reach the backup store on {node.description.hostname}: {reason}") from exc
+        finally:
+            del self._disk_calls[asked.id]
+        if isinstance(result, PyswarmError):
+            raise result
+        return result
+
+    async def _serve_disk(self, node_id: str, call_id: bytes, stream: ByteStream) -> None:
+        call = self._disk_calls.get(call_id.decode(errors="replace"))
+        if call is None or call.node_id != node_id:
+            raise PermissionDenied("this node was not asked for this file")
+        call.stream = stream
+        result: bytes | PyswarmError = Unavailable("the connection to the backup store broke")
+        try:
+            await stream.write(call.body)
+            await stream.write_eof()
+            result = await read_file(stream)
+        except PyswarmError as exc:
+            result = exc
+            raise
+        finally:
+            with suppress(asyncio.InvalidStateError):
+                call.result.set_result(result)

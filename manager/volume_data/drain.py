@@ -1,0 +1,146 @@
+"""Drains a node together with its data: moves its volumes away, one group after the other, copies the backups
+that only it has, and then drains it. Until then it stays active, so that a task whose move fails can start there
+again. Pure."""
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Node, NodeAvailability, Volume
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import binds
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import copy, records, redundancy
+from pyswarm.manager.volume_data.operations import move, steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.targets import best_target, name_of_node, require_movable
+
+MOVING, COPYING = "moving volumes", "copying backups"
+
+
+class Drain(msgspec.Struct, frozen=True, kw_only=True):
+    """What is stored with the operation."""
+
+    node_id: str
+    #: The id of the move or copy that was begun last.
+    move_id: str = ""
+    #: The nodes that could not take that volume.
+    tried: tuple[str, ...] = ()
+
+
+def begin(tx: Transaction, node: Node) -> Operation:
+    """Stores the operation. Raises FailedPrecondition, before anything changes, if data has nowhere to go."""
+    # The node's id locks the node as a volume's id does the volume.
+    steps.require_idle(tx.view, node.id)
+    for volume in _remaining(tx.view, node.id):
+        group = group_of(tx.view, volume)
+        require_movable(tx.view, group)
+        best_target(tx.view, group)
+    if tx.can_store(features.BACKUP_COPIES):
+        _next_batch(tx.view, node.id)
+    spec = OperationSpec(kind=steps.DRAIN, name=name_of_node(tx.view, node.id), volumes=(node.id,))
+    return steps.begin(tx, spec, Drain(node_id=node.id), MOVING)
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """What to do now."""
+    drain = steps.data_of(op, Drain)
+    if (last := view.operations.get(drain.move_id)) is not None and not last.state.ended:
+        return Wait(f"the {steps.title(last)}")
+    if (other := _in_the_way(view, drain.node_id)) is not None:
+        return Wait(f"the {steps.title(other)}")
+    return Run((), lambda tx, _results: _go_on(tx, op, drain))
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """Nothing: each move and copy cleans up after itself."""
+    return ()
+
+
+def _go_on(tx: Transaction, op: Operation, drain: Drain) -> Operation:
+    last, remaining = tx.view.operations.get(drain.move_id), _remaining(tx.view, drain.node_id)
+    op = replace(op, warnings=(*op.warnings, *(last.warnings if last is not None else ())))
+    if last is not None and last.spec.kind == records.COPY and last.state is not OperationState.COMPLETED:
+        raise _failure_of(last)
+    if not remaining:
+        return _take_backups(tx, op, Drain(node_id=drain.node_id))
+    group = group_of(tx.view, remaining[0])
+    tried: tuple[str, ...]
+    if last is None or last.state is OperationState.COMPLETED:
+        tried, target = (), best_target(tx.view, group)
+    else:
+        tried, target = drain.tried, _another_target(tx.view, group, last, drain.tried)
+    begun = move.begin(tx, remaining[0], target, parent=op.id)
+    return steps.advanced(op, MOVING, replace(drain, move_id=begun.id, tried=(*tried, target.id)))
+
+
+def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
+    if _in_the_way(tx.view, drain.node_id) is not None:
+        return steps.advanced(op, COPYING, drain)
+    if not tx.can_store(features.BACKUP_COPIES):
+        if backups := redundancy.only_on(tx.view, drain.node_id):
+            warning = f"{op.spec.name} keeps {records.summary(backups)}, as not all managers are upgraded"
+            op = replace(op, warnings=(*op.warnings, warning))
+    elif (batch := _next_batch(tx.view, drain.node_id)) is not None:
+        return steps.advanced(op, COPYING, replace(drain, move_id=copy.begin(tx, batch, parent=op.id).id))
+    node = tx.view.nodes.find(drain.node_id)
+    tx.update(replace(node, spec=replace(node.spec, availability=NodeAvailability.DRAIN)))
+    return steps.completed(op)
+
+
+def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
+    """Raises FailedPrecondition if there are backups that cannot be copied."""
+    backups, name = redundancy.only_on(view, node_id), name_of_node(view, node_id)
+    if is_gone(view, node_id):
+        if backups:
+            raise FailedPrecondition(f"{name} is down, and only it has {records.summary(backups)}: start its host")
+        return None
+    if (batch := redundancy.batch_for_drain(view, node_id)) is None and backups:
+        raise FailedPrecondition(
+            f"only {name} has {records.summary(backups)}, and no other host has room for them: "
+            "free some space, add a node, or remove them with 'pyswarm backup rm'"
+        )
+    return batch
+
+
+def _in_the_way(view: View, node_id: str) -> Operation | None:
+    """An operation that uses one of the node's volumes. Once those are gone: another copy, one that adds a backup
+    to the node, or one that uses the backups which are copied next."""
+    if remaining := _remaining(view, node_id):
+        return next(filter(None, (steps.running_on(view, volume.id) for volume in remaining)), None)
+    batch = redundancy.batch_for_drain(view, node_id)
+    for op in steps.unfinished(view):
+        uses_batch = batch is not None and batch.target.volume_id in records.uids_of([op])
+        is_here = any(each.node_id == node_id for each in records.repositories_of([op]))
+        if op.spec.kind == records.COPY or uses_batch or (op.spec.kind == records.BACKUP and is_here):
+            return op
+    return None
+
+
+def _failure_of(part: Operation) -> FailedPrecondition:
+    reason = f"failed: {part.error}" if part.error else "was cancelled"
+    return FailedPrecondition(f"the {steps.title(part)} {reason}; the node was not drained")
+
+
+def _another_target(view: View, group: Group, failed: Operation, tried: Sequence[str]) -> Node:
+    """Only a target itself knows whether it has the room, or a volume of that name."""
+    error = _failure_of(failed)
+    if not failed.error or failed.step != move.PREPARING:
+        raise error
+    try:
+        return best_target(view, group, tried)
+    except FailedPrecondition:
+        raise error from None
+
+
+def _remaining(view: View, node_id: str) -> list[Volume]:
+    """The node's volumes that slots would wait for, now or once they mount them again."""
+    groups = Groups(view.services.values(), view.volumes.values())
+    there = (volume for volume in view.volumes.values() if volume.node_id == node_id)
+    found = (v for v in there if any(binds(view, claim) for claim in v.claims) or groups.of_volume(v).slots)
+    return sorted(found, key=lambda volume: volume.spec.name)

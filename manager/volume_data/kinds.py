@@ -1,0 +1,28 @@
+"""The kinds of operations, by the name in their spec."""
+
+from pyswarm.common.types.conversion import CONVERSION
+from pyswarm.manager.volume_data import drain
+from pyswarm.manager.volume_data.backups import copy, create, prune, read, records, replacement, restore, verify
+from pyswarm.manager.volume_data.operations import conversion, failover, growth, move, standby_change, sync
+from pyswarm.manager.volume_data.operations.steps import DRAIN, Kind
+from pyswarm.manager.volume_data.projects import restore as project_restore
+from pyswarm.manager.volume_data.recovery import node_failover
+
+KINDS: dict[str, Kind] = {
+    failover.KIND: failover,
+    node_failover.KIND: node_failover,
+    project_restore.KIND: project_restore,
+    DRAIN: drain,
+    "move": move,
+    CONVERSION: conversion,
+    standby_change.KIND: standby_change,
+    growth.KIND: growth,
+    sync.KIND: sync,
+    records.BACKUP: create,
+    records.RESTORE: restore,
+    records.REPLACE: replacement,
+    records.VERIFY: verify,
+    records.DOWNLOAD: read,
+    records.PRUNE: prune,
+    records.COPY: copy,
+}

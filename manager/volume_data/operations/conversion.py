@@ -1,0 +1,65 @@
+"""Gives a plain volume a size: copies its files into a new file system, which then takes its place. Pure.
+
+The tasks are stopped only once the node has found that the files fit, and has made the file system.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import NotFound
+from pyswarm.common.types import Volume
+from pyswarm.common.types.conversion import CONVERSION, ConversionData, VolumeConversion
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.operations import standby_change, steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run
+from pyswarm.proto import jobs as actions
+
+_PREPARING, _COPYING, _SWITCHING = "preparing", "copying", "switching"
+_ACTIONS = {
+    _PREPARING: actions.PREPARE_CONVERSION,
+    _COPYING: actions.COPY_CONVERSION,
+    _SWITCHING: actions.SWITCH_CONVERSION,
+}
+
+
+def _order(data: ConversionData, action: actions.Action[VolumeConversion, None]) -> Order:
+    settings = data.settings
+    body = VolumeConversion(name=data.name, size_bytes=settings.size_bytes, file_system=settings.file_system)
+    return Order.of(data.node_id, action, body)
+
+
+def begin(tx: Transaction, volume: Volume) -> Operation:
+    """Stores the operation, at whose end the stored volume has the settings of ``volume``."""
+    steps.require_upgraded(tx.view.nodes.find(volume.node_id))
+    name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
+    spec = OperationSpec(kind=CONVERSION, name=name, labels=volume.spec.labels, volumes=(volume.id,))
+    data = ConversionData(node_id=volume.node_id, name=volume.spec.name, settings=volume.settings)
+    return steps.begin(tx, spec, data, _PREPARING)
+
+
+def next_step(_view: View, op: Operation) -> Run:
+    """The node's job for the present step."""
+    data = steps.data_of(op, ConversionData)
+
+    def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
+        if op.step == _PREPARING:
+            return steps.advanced(op, _COPYING, stops=op.spec.volumes)
+        if op.step == _COPYING:
+            return steps.advanced(op, _SWITCHING, is_committed=True)
+        volume = tx.view.volumes.get(op.spec.volumes[0])
+        if volume is None:
+            raise NotFound(f"volume {op.spec.name} was removed")
+        tx.update(converted := replace(volume, settings=data.settings))
+        if data.settings.is_synchronous:
+            return standby_change.continued(op, converted, volume.settings)
+        return steps.completed(op)
+
+    return Run([_order(data, _ACTIONS[op.step])], then)
+
+
+def cleanup(_view: View, op: Operation) -> Sequence[Order]:
+    """Removes the copy."""
+    return [_order(steps.data_of(op, ConversionData), actions.ABORT_CONVERSION)]

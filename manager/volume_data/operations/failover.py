@@ -1,0 +1,237 @@
+"""A failover: promotes the standbys of a group's volumes, then gives the group to their node. Pure.
+
+The former node is not asked, as it is usually gone. ``manager.volume_data.standby`` sets its data aside once it
+answers. Synchronous standbys come first, and take their volumes along by themselves.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.types.replication import FailoverPlan, FailoverVolume
+from pyswarm.common.types.synchronous import Intent
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.copies import has_current_standby, newest_copy, volume_ref
+from pyswarm.manager.resources.volume_records.groups import Group, group_of, why_left_behind
+from pyswarm.manager.resources.volume_records.outdated import with_own_copy
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations import move, steps, switchover
+from pyswarm.manager.volume_data.operations.handover import hand_over
+from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.proto import jobs as actions
+
+KIND = "failover"
+
+
+class _Failover(msgspec.Struct, frozen=True):
+    target_id: str
+    volume_ids: tuple[str, ...]
+    #: Of the volumes that were promoted so far.
+    epochs: tuple[int, ...] = ()
+    #: The volumes with a synchronous standby, which are not among ``volume_ids``.
+    synchronous_ids: tuple[str, ...] = ()
+
+
+def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
+    """What a failover would do. Raises FailedPrecondition if none is possible."""
+    if waiting := _waiting(view, volume, now):
+        return FailoverPlan(
+            source=hostname_of(view, volume),
+            target=name_of_node(view, volume.replication.any_standby_id),
+            source_is_up=True,
+            volumes=tuple(FailoverVolume(name=each.spec.name, is_synchronous=True) for each in waiting),
+            stays=True,
+            token=token_of(volume, volume.node_id),
+        )
+    group, target = _checked(view, volume)
+    volumes = _promoted(view, group, volume)
+    return FailoverPlan(
+        source=hostname_of(view, volume),
+        target=target.description.hostname,
+        source_is_up=not is_gone(view, volume.node_id),
+        volumes=tuple(_described(each, now) for each in volumes),
+        obstacle=Capacity(view, [target]).obstacle(group, target.id),
+        token=token_of(volume, target.id, [each.id for each in volumes if has_current_standby(each)]),
+    )
+
+
+def _described(volume: Volume, now: datetime) -> FailoverVolume:
+    name = volume.spec.name
+    if not volume.is_on_drbd:
+        return FailoverVolume(name=name, age_s=None if volume.replication.newer_node_id else age_s(volume, now))
+    outdated_at = switchover.state_of(volume).outdated_at
+    since_s = math.ceil((now - outdated_at).total_seconds()) if outdated_at is not None else None
+    return FailoverVolume(name=name, age_s=since_s, is_synchronous=True, is_current=has_current_standby(volume))
+
+
+def _waiting(view: View, volume: Volume, now: datetime) -> list[Volume]:
+    """If this volume waits on its own host for its standby: those of its group that do."""
+    together = group_of(view, volume).beside_first if switchover.waits_for_standby(view, volume, now) else ()
+    return [each for each in together if switchover.waits_for_standby(view, each, now)]
+
+
+def token_of(volume: Volume, target_id: str, current_ids: Iterable[str] = ()) -> str:
+    """Stands for the failover of this epoch of the volume to that node, in which some volumes lose no write."""
+    return "/".join((volume.uid, str(volume.replication.epoch), target_id, *sorted(current_ids)))
+
+
+def begin(tx: Transaction, object_id: str, token: str) -> Operation:
+    """Starts the failover of a volume; with a ``token``, only the one that ``plan`` has described. Other
+    operations on its volumes fail."""
+    volume = _volume(tx.view, object_id)
+    found = plan(tx.view, volume, tx.now)
+    if token not in ("", found.token):
+        raise FailedPrecondition(f"volume {volume.spec.name} or its standby has moved meanwhile: try again")
+    if found.stays:
+        return _stay(tx, volume)
+    group, target = _checked(tx.view, volume)
+    volumes = _promoted(tx.view, group, volume)
+    if all(each.is_current for each in found.volumes) and all(switchover.is_working(tx.view, v) for v in volumes):
+        # Without a clean unmount, writes that were not flushed would be lost for nothing.
+        return move.begin(tx, volume, target)
+    ids = tuple(each.id for each in volumes)
+    spec = OperationSpec(
+        kind=KIND,
+        name=on_host(found.source, volume.spec.name),
+        labels=volume.spec.labels,
+        volumes=(*ids, *(volume_id(target.id, each.spec.name) for each in volumes)),
+    )
+    synchronous = [each for each in volumes if each.is_on_drbd]
+    copied_ids = tuple(each.id for each in volumes if not each.is_on_drbd)
+    state = _Failover(target.id, copied_ids, synchronous_ids=tuple(each.id for each in synchronous))
+    op = steps.begin(tx, spec, state, f"promoting the copy on {found.target}", preempt=True)
+    for each in synchronous:
+        switchover.request(tx, each, Intent.TAKE_OVER if has_current_standby(each) else Intent.FORCE)
+    warnings = tuple(
+        f"volume {each.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
+        f"both wait for 'pyswarm volume move {volume_ref(tx.view, each)} {found.target}'"
+        for each in group.beside_first
+        if each.id not in ids and not each.is_missing
+    )
+    tx.update(replace(op, is_committed=True, warnings=warnings))
+    return tx.view.operations.find(op.id)
+
+
+def _stay(tx: Transaction, volume: Volume) -> Operation:
+    """Lets the volume's own host continue."""
+    volumes, hostname = _waiting(tx.view, volume, tx.now), hostname_of(tx.view, volume)
+    ids = tuple(each.id for each in volumes)
+    spec = OperationSpec(
+        kind=KIND, name=on_host(hostname, volume.spec.name), labels=volume.spec.labels, volumes=ids
+    )
+    for each in volumes:
+        switchover.keep(tx, each)
+    op = steps.begin(tx, spec, _Failover(volume.node_id, ()), f"continuing on {hostname}", preempt=True)
+    tx.update(replace(op, is_committed=True))
+    return tx.view.operations.find(op.id)
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """Promotes the next volume. With the last one, all of them change their node."""
+    state = steps.data_of(op, _Failover)
+    if (wait := switchover.wait_until_switched(view, state.synchronous_ids)) is not None:
+        return wait
+    if not state.volume_ids:
+        return Run((), lambda _tx, _results: steps.completed(op))
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        done = replace(state, epochs=(*state.epochs, steps.result_of(actions.PROMOTE_REPLICA, results[0])))
+        if len(done.epochs) < len(done.volume_ids):
+            return steps.advanced(op, op.step, done)
+        for object_id, epoch in zip(done.volume_ids, done.epochs, strict=True):
+            volume = _volume(tx.view, object_id)
+            _require_movable(tx.view, volume, done.target_id)
+            if volume.replication.newer_node_id:
+                # It may be a plain volume, whose host does not know its epoch.
+                volume = replace(volume, outdated=with_own_copy(tx, volume))
+            hand_over(tx, volume, done.target_id, promoted(volume.replication, done.target_id, epoch))
+        return steps.completed(op)
+
+    return Run([promote_order(_volume(view, state.volume_ids[len(state.epochs)]), state.target_id)], then)
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """Nothing is undone: a copy that was promoted is reported as newer, and the next failover uses it."""
+    return ()
+
+
+def _volume(view: View, object_id: str) -> Volume:
+    if (volume := view.volumes.get(object_id)) is None:
+        raise FailedPrecondition("the volume was moved or removed meanwhile")
+    return volume
+
+
+def _checked(view: View, volume: Volume) -> tuple[Group, Node]:
+    """The group that fails over, and the node that gets it."""
+    group, name = group_of(view, volume), volume.spec.name
+    target_id = _copy_node(volume)
+    if not target_id:
+        raise FailedPrecondition(_no_standby(volume))
+    target = view.nodes.get(target_id)
+    if target is None or target.status.is_away:
+        where = f"{target.description.hostname}, which is down" if target else "a node that was removed"
+        raise FailedPrecondition(f"the standby of volume {name} is on {where}: bring it back or restore a backup")
+    for each in _promoted(view, group, volume):
+        if (op := steps.running_on(view, each.id)) is not None and op.spec.kind == KIND:
+            raise FailedPrecondition(f"the {steps.title(op)} is in progress")
+        if _copy_node(each) != target_id:
+            raise FailedPrecondition(
+                f"volume {each.spec.name} is used together with {name}, but has no standby on "
+                f"{target.description.hostname}: {_remedy(view, each)}"
+            )
+        _require_movable(view, each, target_id)
+        if each.is_on_drbd:
+            switchover.require_promotable(view, each)
+    require_open(group, target)
+    return group, target
+
+
+def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
+    """The volumes that fail over. If the node is up, but has lost this volume or has an earlier epoch of it, those
+    without a standby stay and can be moved afterwards. They could not be moved together with this one."""
+    if is_gone(view, volume.node_id) or not (volume.is_missing or volume.replication.newer_node_id):
+        return group.beside_first
+    return [each for each in group.beside_first if _copy_node(each) == _copy_node(volume)]
+
+
+def _remedy(view: View, volume: Volume) -> str:
+    if is_gone(view, volume.node_id) and (copy := newest_copy(view, volume)) and copy.backup:
+        return f"'pyswarm node failover {volume.node_id}' restores its backup beside the standby"
+    ref = on_host(hostname_of(view, volume), volume.spec.name)
+    return f"give it one, or give it up with 'pyswarm volume rm --force {ref}'"
+
+
+def _require_movable(view: View, volume: Volume, target_id: str) -> None:
+    name = volume.spec.name
+    if why := why_left_behind(view, volume):
+        raise FailedPrecondition(f"{why}: remove its mount")
+    other = view.volumes.get(volume_id(target_id, name))
+    # The copy of a later epoch is stored once a user has named it, as for a backup.
+    if other is not None and (
+        any(c.service_id and c.slot for c in other.claims) or not volume.replication.newer_node_id
+    ):
+        hostname = hostname_of(view, other)
+        raise FailedPrecondition(
+            f"{hostname} has a volume {name} already: run 'pyswarm volume rm {on_host(hostname, name)}'"
+        )
+
+
+def _copy_node(volume: Volume) -> str:
+    return volume.replication.newer_node_id or volume.replication.any_standby_id
+
+
+def _no_standby(volume: Volume) -> str:
+    name, error = volume.spec.name, volume.replication.error
+    if volume.settings.standby:
+        return f"the standby of volume {name} has no complete copy yet" + (f": {error}" if error else "")
+    return f"volume {name} has no standby: restore a backup instead"

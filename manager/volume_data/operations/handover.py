@@ -1,0 +1,31 @@
+"""The end of every failover and recovery: a copy on another node becomes the volume. Pure."""
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.replication import Replication
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.tasks.orchestrator.plan_rollback import with_new_deadline
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+
+_REASON = "failover of its volume"
+
+
+def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replication) -> Volume:
+    """Stores that the volume is on that node now, with its identity and its slots, and returns it."""
+    slots, services, _ = group_of(tx.view, volume)
+    for service in services.values():
+        if (resumed := with_new_deadline(service, tx.now)) is not service:
+            tx.update(resumed)
+    for service_id, slot in slots:
+        replace_tasks(tx, service_id, slot, volume.node_id, _REASON)
+    # The node may have died a moment ago, so nothing waits for its tasks. It disconnects them once it hears.
+    of_group = (task for slot in slots for task in tx.view.tasks.by_slot(*slot) if task.node_id == volume.node_id)
+    for task in {task.id: task for task in (*of_group, *tasks_using(tx.view, volume))}.values():
+        if task.is_placed and not task.status.state.ended:
+            tx.update(given_up(task, tx.now, f"volume {volume.spec.name} has failed over to another node"))
+    return move_record(tx, volume, replace(relocated(volume, node_id), has_data=True, replication=replication))

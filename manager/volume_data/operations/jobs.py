@@ -1,0 +1,110 @@
+"""Has nodes do jobs (``agent.volumes.jobs``), and waits for their results."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from pyswarm.common.errors import FailedPrecondition, NotLeader, PyswarmError, Unavailable, error_from_code
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.text import one_line
+from pyswarm.common.types.operation import JobOrder, JobStatus, StreamEnd
+from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.volume_data.operations.steps import Order, require_upgraded
+from pyswarm.proto.queries import RUN_JOB
+
+#: How long a node may be unreachable, as during a reboot, before its job is given up.
+UNREACHABLE_S = 300.0
+RETRY_S = 0.5
+#: When a stream breaks, the node at its other end may know why.
+EXPLANATION_S = 3.0
+_MAX_ERROR_CHARS = 400
+
+#: Gets a job's position among the orders, its status, and what is waited for if its node does not answer.
+OnStatus = Callable[[int, JobStatus, str], None]
+
+
+class JobRunner:
+    """Runs on the leader, whose node is ``node_id``; every method may raise NotLeader."""
+
+    def __init__(self, store: Store, queries: QueryBroker, clock: Clock, node_id: str) -> None:
+        self._store = store
+        self._queries = queries
+        self._clock = clock
+        self._node_id = node_id
+
+    async def run(
+        self,
+        key: str,
+        sequence: int,
+        orders: Sequence[Order],
+        *,
+        on_status: OnStatus = lambda _position, _status, _waits_for: None,
+        unreachable_s: float = UNREACHABLE_S,
+    ) -> list[bytes]:
+        """The results of the jobs. Raises the error of one, with its host's name; if that is retryable, the orders
+        may be given again with a higher ``sequence``. Jobs go on when this is cancelled or fails, until they are
+        replaced or their lease ends."""
+        follows = [
+            asyncio.ensure_future(self._follow(order, key, sequence, position, on_status, unreachable_s))
+            for position, order in enumerate(orders)
+        ]
+        if not follows:
+            return []
+        try:
+            done, pending = await asyncio.wait(follows, return_when=asyncio.FIRST_EXCEPTION)
+            if pending:
+                done, _ = await asyncio.wait(follows, timeout=EXPLANATION_S)
+            errors = [error for each in follows if each in done and (error := each.exception()) is not None]
+            if errors:
+                raise min(errors, key=lambda error: isinstance(error, Unavailable))
+            return [each.result() for each in follows]
+        finally:
+            for each in follows:
+                each.cancel()
+            await asyncio.gather(*follows, return_exceptions=True)
+
+    async def _follow(
+        self, order: Order, key: str, sequence: int, position: int, on_status: OnStatus, unreachable_s: float
+    ) -> bytes:
+        status, heard_s, name = JobStatus(), self._clock.monotonic(), order.node_id
+        while not status.ended:
+            node = self._store.view.nodes.get(order.node_id)
+            if node is None:
+                raise FailedPrecondition(f"node {name} was removed from the swarm")
+            require_upgraded(node)
+            name, waits_for = node.description.hostname or node.id, ""
+            try:
+                status = await self._queries.ask(node.id, RUN_JOB, self._job_order(order, key, sequence))
+                heard_s = self._clock.monotonic()
+            except NotLeader:
+                raise
+            except PyswarmError as exc:
+                if not exc.retryable or self._clock.monotonic() - heard_s >= unreachable_s:
+                    raise FailedPrecondition(f"{name}: {exc}") from exc
+                waits_for = f"{name}: {exc}"
+            on_status(position, status, waits_for)
+            if waits_for:
+                await self._clock.sleep(RETRY_S)
+        if status.error_code:
+            # A node must not be able to make the leader believe that it has lost its leadership.
+            is_retryable = error_from_code(status.error_code, "").retryable
+            kind = Unavailable if is_retryable else FailedPrecondition
+            raise kind(f"{name}: {one_line(status.error, _MAX_ERROR_CHARS)}")
+        return status.result
+
+    def _job_order(self, order: Order, key: str, sequence: int) -> JobOrder:
+        stream = None
+        if order.peer:
+            addr = relay_for(self._store.view, (order.node_id, order.peer), self._node_id)
+            stream = StreamEnd(addr=addr, id=f"{key}/{sequence}", peer=order.peer)
+        return JobOrder(key=key, sequence=sequence, action=order.action, body=order.body, stream=stream)
+
+
+def relay_for(view: View, ends: Sequence[str], leader_id: str) -> str:
+    """The address of the manager that relays a stream: that of one of its ends, so that the data crosses the
+    network only once, or else the leader's, which is the only one known to work."""
+    managers = {node.id: node.manager_status for node in view.nodes.managers()}
+    for node_id in (*sorted(ends, key=lambda end: (end == leader_id, end)), leader_id):
+        if (status := managers.get(node_id)) is not None and status.addr:
+            return status.addr
+    raise Unavailable("the leader's address is not known yet")

@@ -1,0 +1,266 @@
+"""The leader's loop that takes each operation from step to step."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+from prometheus_client import CollectorRegistry, Counter
+
+from pyswarm.common.errors import FailedPrecondition, NotLeader, OutcomeUnknown, PyswarmError
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_ends, wait_at_most
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.types import Task, timestamp
+from pyswarm.common.types.operation import JobStatus, Operation, OperationState, Progress
+from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.operations import steps, switchover
+from pyswarm.manager.volume_data.operations.jobs import UNREACHABLE_S, JobRunner
+from pyswarm.manager.volume_data.operations.steps import Kind, Order, Run
+from pyswarm.proto import jobs as actions
+
+log = get_logger("operations")
+
+#: How often a step is repeated after errors that may pass, and how long the first repetition waits.
+MAX_RETRIES, RETRY_S = 5, 1.0
+#: How long a node is waited for while that keeps a service down, or only to remove what was left.
+SHORT_WAIT_S = 45.0
+#: How long a task may take to stop beyond its grace period.
+STOP_TIMEOUT_S = 60.0
+_POLL_S = 1.0
+_PRUNE_INTERVAL_S = 600.0
+#: The rate is that of the last few seconds.
+RATE_WINDOW_S = 5.0
+
+
+class StepProgress:
+    """The progress of one step. Both ends of a stream count the same bytes, so the furthest job counts.
+
+    It changes every second, so it is kept in the leader's memory only.
+    """
+
+    def __init__(self, waits_for: str = "") -> None:
+        self._jobs: dict[int, JobStatus] = {}
+        self._waits_for = {-1: waits_for}
+        self._samples: deque[tuple[float, int]] = deque()
+
+    def note(self, position: int, status: JobStatus, waits_for: str, now_s: float) -> None:
+        """Takes in what is known of one of the step's jobs."""
+        self._jobs[position], self._waits_for[position] = status, waits_for
+        self._samples.append((now_s, max(job.done_bytes for job in self._jobs.values())))
+        while len(self._samples) > 2 and now_s - self._samples[1][0] >= RATE_WINDOW_S:
+            self._samples.popleft()
+
+    def shown(self) -> Progress:
+        """What users are told."""
+        waits_for = next(filter(None, self._waits_for.values()), "")
+        if not self._samples:
+            return Progress(waits_for=waits_for)
+        (first_s, first_bytes), (last_s, done_bytes) = self._samples[0], self._samples[-1]
+        total_bytes = max(job.total_bytes for job in self._jobs.values())
+        # The jobs of a step answer at nearly the same moment, which says nothing about a rate.
+        rate = max(done_bytes - first_bytes, 0) / (last_s - first_s) if last_s - first_s >= 0.5 else 0
+        return Progress(
+            done_bytes=done_bytes,
+            total_bytes=max(total_bytes, done_bytes) if total_bytes else 0,
+            bytes_per_second=round(rate),
+            waits_for=waits_for,
+        )
+
+
+class OperationLoop(StoreLoop):
+    """Runs one task for each operation that has not ended."""
+
+    name = "operations"
+
+    def __init__(
+        self, store: Store, clock: Clock, jobs: JobRunner, kinds: Mapping[str, Kind], collectors: CollectorRegistry
+    ) -> None:
+        super().__init__(store, clock)
+        self._jobs = jobs
+        self._kinds = kinds
+        self._tasks = TaskGroupOwner("operations")
+        self._driven: dict[str, asyncio.Task[None]] = {}
+        self._progress: dict[str, StepProgress] = {}
+        #: Set and replaced after each change of the store.
+        self._changed = asyncio.Event()
+        self._is_due = False
+        self._prune_at_s = 0.0
+        self._ended = Counter(
+            "pyswarm_operations_total",
+            "Long operations that have ended while this manager led",
+            ("kind", "result"),
+            registry=collectors,
+        )
+
+    def progress(self, operation_id: str) -> Progress:
+        """How far the operation's present step is."""
+        return self._progress.get(operation_id, StepProgress()).shown()
+
+    async def run(self) -> None:
+        try:
+            await super().run()
+        finally:
+            await self._tasks.stop()
+            self._tasks, self._driven, self._progress = TaskGroupOwner("operations"), {}, {}
+
+    async def begin(self, view: View) -> None:
+        self._is_due = True
+
+    def handle(self, event: Event) -> None:
+        old, new = event.old, event.new
+        if isinstance(new, Operation):
+            self._is_due = True
+            if new.state.ended and not (isinstance(old, Operation) and old.state.ended):
+                self._ended.labels(new.spec.kind, new.state.value).inc()
+                log.info("an operation has ended", what=steps.title(new), result=new.state.value, error=new.error)
+
+    async def tick(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+        if self._is_due or self.clock.monotonic() >= self._prune_at_s:
+            self._is_due, self._prune_at_s = False, self.clock.monotonic() + _PRUNE_INTERVAL_S
+            self._driven = {op_id: task for op_id, task in self._driven.items() if not task.done()}
+            for op in steps.unfinished(self.store.view):
+                if op.id not in self._driven:
+                    self._driven[op.id] = self._tasks.spawn(self._drive(op.id), op.spec.kind)
+            if steps.expired(self.store.view.operations.values(), timestamp(self.clock.now())):
+                await self.store.update(_prune, reason="prune operations")
+        self.wake_in(self._prune_at_s - self.clock.monotonic())
+
+    async def _drive(self, operation_id: str) -> None:
+        #: The nodes that may have a job of the operation.
+        busy: set[str] = set()
+        while (op := self.store.view.operations.get(operation_id)) is not None and not op.state.ended:
+            self._progress.pop(operation_id, None)
+            work = self._step(op, busy) if op.state is OperationState.RUNNING else self._clean_up(op, busy)
+            try:
+                await until_first_ends(work, self._until_changed(op))
+            except PyswarmError as exc:
+                log.info("an operation cannot go on at the moment", what=steps.title(op), reason=str(exc))
+                await self.clock.sleep(RETRY_S)
+        self._progress.pop(operation_id, None)
+
+    async def _until_changed(self, op: Operation) -> None:
+        while _is_current(self.store.view, op):
+            await self._changed.wait()
+
+    async def _save(self, op: Operation, change: Callable[[Transaction], Operation]) -> None:
+        """Stores what follows from ``op``, unless it was cancelled meanwhile."""
+        await self.store.update(
+            lambda tx: tx.update(change(tx)) if _is_current(tx.view, op) else None, reason=steps.title(op)
+        )
+
+    def _kind(self, op: Operation) -> Kind:
+        if op.spec.kind not in self._kinds:
+            raise FailedPrecondition("the leader's release of pyswarm cannot continue it")
+        return self._kinds[op.spec.kind]
+
+    async def _step(self, op: Operation, busy: set[str]) -> None:
+        on_error: Callable[[str], Operation] = partial(steps.aborted, op)
+        try:
+            await self._stop_tasks(op)
+            while not isinstance(step := self._kind(op).next_step(self.store.view, op), Run):
+                await self._wait(op, step.why)
+            busy.update(order.node_id for order in step.orders)
+            on_error = step.on_error or on_error
+            results = await self._run(op, step.orders)
+            await self._save(op, lambda tx: step.then(tx, results))
+            busy.clear()
+        except (NotLeader, OutcomeUnknown):
+            raise
+        except PyswarmError as exc:
+            reason = str(exc)
+            if exc.retryable and op.retries < MAX_RETRIES:
+                self._progress[op.id] = StepProgress(f"another attempt ({reason})")
+                await self.clock.sleep(RETRY_S * 2**op.retries)
+                await self._save(op, lambda _tx: steps.repeated(op))
+            else:
+                await self._save(op, lambda _tx: on_error(reason))
+        except Exception:
+            log.exception("an operation has failed", what=steps.title(op))
+            await self._save(op, lambda _tx: steps.aborted(op, "internal error of the manager"))
+
+    async def _wait(self, op: Operation, why: str) -> None:
+        self._progress[op.id] = StepProgress(why)
+        await wait_at_most(self._changed, self.clock, _POLL_S)
+
+    async def _run(self, op: Operation, orders: Sequence[Order]) -> list[bytes]:
+        progress = self._progress[op.id] = StepProgress()
+        return await self._jobs.run(
+            op.id,
+            op.sequence,
+            orders,
+            on_status=lambda position, status, why: progress.note(position, status, why, self.clock.monotonic()),
+            unreachable_s=SHORT_WAIT_S if op.stops else UNREACHABLE_S,
+        )
+
+    async def _stop_tasks(self, op: Operation) -> None:
+        began_s = self.clock.monotonic()
+        while tasks := _unstopped(self.store.view, op):
+            if any(task.is_wanted for task in tasks):
+                await self.store.update(lambda tx: _stop(tx, op), reason=steps.title(op))
+            name = f"task {tasks[0].service_name}.{tasks[0].slot_name}"
+            if self.clock.monotonic() - began_s > max(task.stop_timeout_s for task in tasks) + STOP_TIMEOUT_S:
+                raise FailedPrecondition(f"{name} does not stop; check its node with 'pyswarm node ls'")
+            await self._wait(op, f"{name} to stop")
+
+    async def _clean_up(self, op: Operation, busy: set[str]) -> None:
+        """Cancels the operation's jobs, and has nodes remove what is left. Each node does what it can."""
+        self._progress[op.id] = StepProgress("nodes to clean up")
+        orders, warnings = [], []
+        try:
+            # An earlier leader may have given these orders.
+            with suppress(PyswarmError):
+                if isinstance(step := self._kind(op).next_step(self.store.view, op), Run):
+                    busy.update(order.node_id for order in step.orders)
+            orders = list(self._kind(op).cleanup(self.store.view, op))
+        except PyswarmError as exc:
+            warnings.append(f"nothing was cleaned up: {exc}")
+        except Exception:
+            log.exception("an operation cannot be cleaned up", what=steps.title(op))
+        orders += [
+            Order.of(node_id, actions.NOTHING, None)
+            for node_id in sorted(busy - {order.node_id for order in orders})
+        ]
+        warnings += filter(None, await asyncio.gather(*(self._attempt(op, order) for order in orders)))
+        await self._save(op, lambda tx: _cleaned_up(tx, op, warnings))
+
+    async def _attempt(self, op: Operation, order: Order) -> str:
+        """Gives an order of the cleanup; returns a warning if it fails."""
+        try:
+            await self._jobs.run(op.id, op.sequence, [order], unreachable_s=SHORT_WAIT_S)
+        except NotLeader:
+            raise
+        except PyswarmError as exc:
+            return f"partial data may be left on {exc}" if order.action else ""
+        return ""
+
+
+def _is_current(view: View, op: Operation) -> bool:
+    present = view.operations.get(op.id)
+    return present is not None and present.version == op.version
+
+
+def _unstopped(view: View, op: Operation) -> list[Task]:
+    volumes = (view.volumes.get(volume_id) for volume_id in op.stops)
+    return [task for volume in volumes if volume is not None for task in tasks_using(view, volume)]
+
+
+def _stop(tx: Transaction, op: Operation) -> None:
+    for task in _unstopped(tx.view, op) if _is_current(tx.view, op) else ():
+        replace_tasks(tx, task.service_id, task.slot, task.node_id, op.spec.kind + OF_ITS_VOLUME)
+
+
+def _cleaned_up(tx: Transaction, op: Operation, warnings: Sequence[str]) -> Operation:
+    switchover.release(tx, op)
+    return steps.cleaned_up(op, warnings)
+
+
+def _prune(tx: Transaction) -> None:
+    for op in steps.expired(tx.view.operations.values(), tx.now)[:MAX_CHANGES]:
+        tx.delete(op)

@@ -1,0 +1,377 @@
+"""Moves a group's volumes to another node: copies them in rounds while their tasks run, and once more while those
+are stopped. Until the claims change, the source is the volume; it is removed last. A volume with a synchronous
+standby is not copied: the target is made its standby, and the two hosts then exchange their roles. Pure."""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.ids import new_id
+from pyswarm.common.services.stop_reasons import HELD
+from pyswarm.common.types import Node, Task, TaskState, Volume
+from pyswarm.common.types.move import MovedVolume, MoveRound
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.types.synchronous import Intent
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.settings import BTRFS
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.outdated import with_own_copy
+from pyswarm.manager.resources.volume_records.relocation import move_record, relocated
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.operations import replicas, steps, switchover
+from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies, recorded_inside
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
+from pyswarm.manager.volume_data.operations.targets import (
+    name_of_node,
+    require_movable,
+    require_open,
+    require_target,
+)
+from pyswarm.proto import jobs as actions
+
+CATCHING_UP: Final = "bringing the standby up to date"
+MEASURING: Final = "checking the source"
+PREPARING: Final = "preparing the target"
+COPYING: Final = "copying"
+FINISHING: Final = "copying the last changes and verifying"
+STOPPING: Final = "stopping its tasks"
+PROMOTING: Final = "switching to the standby"
+SWITCHING: Final = "switching to the copy"
+STARTING: Final = "starting on the target"
+REMOVING: Final = "removing the source"
+
+#: The tasks are stopped once a round has sent less than this, or has stopped getting smaller.
+SMALL_ROUND_BYTES = 32 * 2**20
+MAX_ROUNDS = 6
+
+
+class Move(msgspec.Struct, frozen=True, kw_only=True):
+    """What is stored with the operation."""
+
+    source_id: str
+    target_id: str
+    volumes: tuple[MovedVolume, ...]
+    #: Which of the volumes is next in this round or step.
+    position: int = 0
+    #: The bytes that each round has sent, including the present one.
+    rounds: tuple[int, ...] = (0,)
+    #: The epochs of promoted btrfs copies, by name.
+    epochs: dict[str, int] = {}
+    #: The names of the volumes with a synchronous standby, which are not among ``volumes``.
+    synchronous: tuple[str, ...] = ()
+    #: Likewise the paths that are copied as parts of others.
+    inner: tuple[str, ...] = ()
+
+    @property
+    def names(self) -> list[str]:
+        """Of all its volumes."""
+        return [*(each.name for each in self.volumes), *self.synchronous, *self.inner]
+
+
+def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
+    """Stores the move of a volume and of those that belong with it. Raises FailedPrecondition."""
+    group = group_of(tx.view, volume)
+    volumes = group.beside_first
+    for each in volumes:
+        steps.require_idle(tx.view, each.id)
+    require_movable(tx.view, group)
+    require_target(tx.view, group, target)
+    switchover.require_movable(tx.view, volumes, target)
+    copied, synchronous = [v for v in volumes if not v.is_on_drbd], [v for v in volumes if v.is_on_drbd]
+    for each in copied:
+        tx.update(replace(each, uid=each.uid or new_id()))
+    switchover.aim_at(tx, synchronous, target.id)
+    names, source = [each.spec.name for each in volumes], name_of_node(tx.view, volume.node_id)
+    spec = OperationSpec(
+        kind="move",
+        name=f"{on_host(source, ','.join(names))} to {name_of_node(tx.view, target.id)}",
+        labels=volume.spec.labels,
+        volumes=tuple(volume_id(node_id, name) for node_id in (volume.node_id, target.id) for name in names),
+        parent=parent,
+    )
+    inner = tuple(name for name in names if is_path(name) and innermost(set(names) - {name}, name))
+    move = Move(
+        source_id=volume.node_id,
+        target_id=target.id,
+        volumes=tuple(_as_asked(each) for each in copied if each.spec.name not in inner),
+        inner=inner,
+        synchronous=tuple(each.spec.name for each in synchronous),
+    )
+    return steps.begin(tx, spec, move, CATCHING_UP if synchronous else MEASURING)
+
+
+def _as_asked(volume: Volume) -> MovedVolume:
+    labels = volume.spec.labels if is_path(volume.spec.name) else {}
+    return MovedVolume(name=volume.spec.name, labels=labels, mount_point=volume.mount_point)
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """What to do now."""
+    decide = {
+        CATCHING_UP: _catch_up,
+        MEASURING: _measure,
+        PREPARING: _prepare,
+        COPYING: _copy,
+        FINISHING: _copy,
+        STOPPING: _demote,
+        PROMOTING: _await_promotion,
+        SWITCHING: _install,
+        STARTING: _await_tasks,
+        REMOVING: _remove_source,
+    }[op.step]
+    return decide(view, op, steps.data_of(op, Move))
+
+
+def cleanup(view: View, op: Operation) -> Sequence[Order]:
+    """Removes the copies that no task can mount yet. Unused btrfs copies go with those of standbys."""
+    move = steps.data_of(op, Move)
+    has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
+    return [_about_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
+
+
+def needs_another_round(rounds: Sequence[int]) -> bool:
+    """Whether a further round while the tasks run would shorten their downtime."""
+    is_shrinking = len(rounds) < 2 or rounds[-1] <= rounds[-2] // 2
+    return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
+
+
+def _about_all(node_id: str, action: actions.Action[actions.MovedVolumes, Any], move: Move) -> Order:
+    return Order.of(node_id, action, move.volumes)
+
+
+def _source(view: View, move: Move, name: str) -> Volume:
+    volume = view.volumes.get(volume_id(move.source_id, name))
+    if volume is None:
+        raise FailedPrecondition(f"volume {name} was removed")
+    return volume
+
+
+def _catch_up(view: View, op: Operation, move: Move) -> Run | Wait:
+    def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
+        if move.volumes:
+            return advanced(op, MEASURING)
+        return advanced(op, STOPPING, stops=tuple(volume.id for volume in _unchanged(tx.view, move)))
+
+    volumes = [_source(view, move, name) for name in move.synchronous]
+    return switchover.wait_until_current(view, volumes, move.target_id, op.created_at) or Run((), then)
+
+
+def _demote(_view: View, op: Operation, move: Move) -> Run:
+    def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
+        volumes = [volume for volume in _unchanged(tx.view, move) if volume.spec.name in move.synchronous]
+        if switchover.wait_until_current(tx.view, volumes, move.target_id, op.created_at):
+            raise FailedPrecondition("the standby has fallen behind meanwhile: try again")
+        for volume in volumes:
+            switchover.request(tx, volume, Intent.DEMOTE)
+        return advanced(op, PROMOTING)
+
+    return Run((), then)
+
+
+def _await_promotion(view: View, op: Operation, move: Move) -> Run | Wait:
+    ids = [volume_id(move.source_id, name) for name in move.synchronous]
+    wait = switchover.wait_until_switched(view, ids)
+    if wait is None:
+        following = (
+            advanced(op, SWITCHING, is_committed=True) if move.volumes else advanced(op, STARTING, stops=())
+        )
+        return Run((), lambda _tx, _results: following)
+    # The source may never unmount, so the move can be cancelled until it has.
+    if not op.is_committed and switchover.state_of(view.volumes.find(ids[0])).intent is Intent.TAKE_OVER:
+        return Run((), lambda _tx, _results: advanced(op, PROMOTING, is_committed=True))
+    return wait
+
+
+def _measure(_view: View, op: Operation, move: Move) -> Run:
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        found = result_of(actions.MEASURE_MOVE, results[0])
+        if [each.name for each in found] != [each.name for each in move.volumes]:
+            raise FailedPrecondition("the source has described other volumes")
+        # The source is not trusted with what decides about access: labels name the stack, options a device.
+        sources = [_source(tx.view, move, each.name) for each in found]
+        volumes = tuple(
+            replace(
+                each,
+                labels=v.spec.labels,
+                options={} if each.size_bytes else _quota(each),
+                mount_point=v.mount_point,
+            )
+            for each, v in zip(found, sources, strict=True)
+        )
+        for each in volumes:
+            volume = _source(tx.view, move, each.name)
+            settings = replace(volume.settings, size_bytes=each.size_bytes, file_system=each.file_system or BTRFS)
+            tx.update(replace(volume, settings=settings))
+        return advanced(op, PREPARING, replace(move, volumes=volumes))
+
+    return Run([_about_all(move.source_id, actions.MEASURE_MOVE, move)], then)
+
+
+def _quota(moved: MovedVolume) -> dict[str, str]:
+    """The only option of a plain volume whose files the engine keeps."""
+    return {key: value for key, value in moved.options.items() if key == "size"}
+
+
+def _prepare(view: View, op: Operation, move: Move) -> Run:
+    return making_room(view, op, move.target_id, move.names) or Run(
+        [_about_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
+    )
+
+
+def _copy(view: View, op: Operation, move: Move) -> Run:
+    """One volume's part of a round."""
+    moved, is_last = move.volumes[move.position], op.step == FINISHING
+    orders: Sequence[Order]
+    if moved.file_system == BTRFS:
+        orders = replicas.round_orders(_source(view, move, moved.name), move.target_id)
+    else:
+        body = MoveRound(volume=moved, is_first=len(move.rounds) == 1, is_last=is_last)
+        orders = (
+            Order.of(move.source_id, actions.SEND_MOVE, body, peer=move.target_id),
+            Order.of(move.target_id, actions.RECEIVE_MOVE, body, peer=move.source_id),
+        )
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        sent = result_of(actions.SEND_REPLICA if moved.file_system == BTRFS else actions.SEND_MOVE, results[0])
+        rounds = (*move.rounds[:-1], move.rounds[-1] + sent)
+        if move.position + 1 < len(move.volumes):
+            return advanced(op, op.step, replace(move, position=move.position + 1, rounds=rounds))
+        volumes = _unchanged(tx.view, move)
+        next_round = replace(move, position=0, rounds=(*rounds, 0))
+        if is_last:
+            return advanced(
+                op, STOPPING if move.synchronous else SWITCHING, next_round, is_committed=not move.synchronous
+            )
+        if needs_another_round(rounds):
+            return advanced(op, COPYING, next_round)
+        # The files of a path with a record of its own are copied with the path that contains it.
+        inner = [each for volume in volumes for each in recorded_inside(tx.view, move.source_id, volume.spec.name)]
+        return advanced(op, FINISHING, next_round, stops=tuple(dict.fromkeys(v.id for v in (*volumes, *inner))))
+
+    return Run(orders, then)
+
+
+def _unchanged(view: View, move: Move) -> list[Volume]:
+    """The source volumes. Raises FailedPrecondition if their tasks could no longer follow them."""
+    volumes = [_source(view, move, name) for name in move.names]
+    for volume in volumes:
+        group = group_of(view, volume)
+        require_movable(view, group)
+        require_open(group, view.nodes.find(move.target_id))
+        if added := [other for other in group.beside_first if other not in volumes]:
+            raise FailedPrecondition(f"volume {added[0].spec.name} has to move as well now: move them again")
+        if (taken := view.volumes.get(volume_id(move.target_id, volume.spec.name))) and taken.claims:
+            raise FailedPrecondition(f"a task has begun to use a volume {volume.spec.name} on the target")
+    return volumes
+
+
+def _install(view: View, op: Operation, move: Move) -> Run:
+    """Gives one copy its name. With the last one, the claims move."""
+    moved = move.volumes[move.position]
+    if moved.file_system == BTRFS:
+        order = replicas.promote_order(_source(view, move, moved.name), move.target_id)
+    else:
+        order = Order.of(move.target_id, actions.INSTALL_MOVE, moved)
+
+    def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
+        epochs = dict(move.epochs)
+        if moved.file_system == BTRFS:
+            epochs[moved.name] = result_of(actions.PROMOTE_REPLICA, results[0])
+        if move.position + 1 < len(move.volumes):
+            return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
+        for name in (*move.inner, *(each.name for each in move.volumes)):
+            _switch(tx, _source(tx.view, move, name), move.target_id, epochs.get(name, 0))
+        # Those that share only a network with the volumes' tasks have run until now.
+        for slot in group_of(tx.view, tx.view.volumes.find(volume_id(move.target_id, moved.name))).slots:
+            replace_tasks(tx, *slot, move.source_id, op.spec.kind + OF_ITS_VOLUME)
+        return advanced(op, STARTING, stops=())
+
+    return Run([order], then)
+
+
+def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None:
+    if tasks_using(tx.view, volume):
+        raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
+    replication = replicas.promoted(volume.replication, target_id, epoch) if epoch else volume.replication
+    moved = replace(relocated(volume, target_id), has_data=True, replication=replication)
+    if is_path(volume.spec.name):
+        note_inner_copies(tx, volume, target_id)
+        moved = replace(moved, outdated=with_own_copy(tx, volume))
+    move_record(tx, volume, moved)
+
+
+def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
+    copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
+    warnings, has_started = [], False
+    for slot in sorted({slot for volume in copies if volume is not None for slot in group_of(view, volume).slots}):
+        tasks = [t for t in view.tasks.by_slot(*slot) if t.node_id != move.source_id]
+        tasks = [t for t in tasks if t.is_wanted or t.created_at >= op.created_at]
+        if any(t.status.state in _STARTED for t in tasks):
+            has_started = True
+            continue
+        if not any(t.is_wanted for t in tasks):
+            continue
+        name = f"{tasks[0].service_name}.{tasks[0].slot_name}"
+        obstacle = (
+            "its node is down" if is_gone(view, move.target_id) else next(filter(None, map(_why, tasks)), "")
+        )
+        if not obstacle:
+            return Wait(f"task {name}")
+        warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {tasks[0].service_name}'")
+
+    def lost(reason: str) -> Operation:
+        old = on_host(name_of_node(view, move.source_id), move.volumes[0].name)
+        return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
+
+    # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
+    needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
+    there = replace(move, volumes=tuple(replace(each, mount_point="") for each in move.volumes))
+    return Run(
+        [_about_all(move.target_id, actions.MEASURE_MOVE, there)] if needs_check else (),
+        lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
+        on_error=lost,
+    )
+
+
+_STARTED = (TaskState.RUNNING, TaskState.COMPLETE)
+
+
+def _why(task: Task) -> str:
+    """What keeps a task from starting by itself."""
+    return task.waiting_for or ("" if HELD in task.status.err else task.status.err)
+
+
+def _remove_source(view: View, op: Operation, move: Move) -> Run:
+    source, target = name_of_node(view, move.source_id), name_of_node(view, move.target_id)
+    removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
+    names = [moved.name for moved in removed.volumes]
+    left = (on_host(source, each.name) for each in move.volumes if is_path(each.name))
+    op = replace(op, warnings=(*op.warnings, *(f"{ref} is outdated now, and was not deleted" for ref in left)))
+    done = steps.completed(op, on_host(target, move.names[0]))
+    if not names:
+        is_staged = bool(move.volumes) and not is_gone(view, move.target_id)
+        return Run(cleanup(view, op) if is_staged else (), lambda _tx, _results: done, lambda _reason: done)
+
+    def kept(reason: str) -> Operation:
+        command = " ".join(["pyswarm volume rm", *(on_host(source, name) for name in names)])
+        return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with '{command}'"))
+
+    if is_gone(view, move.source_id) or is_gone(view, move.target_id):
+        down = source if is_gone(view, move.source_id) else target
+        return Run((), lambda _tx, _results: kept(f"{down} is down"))
+    if any(volume_id(move.source_id, name) in view.volumes for name in names):
+        return Run((), lambda _tx, _results: kept("another task uses it"))
+    orders = [
+        _about_all(move.source_id, actions.REMOVE_MOVED, removed),
+        _about_all(move.target_id, actions.DISCARD_MOVE, move),
+    ]
+    return Run(orders, lambda _tx, _results: done, on_error=kept)

@@ -1,0 +1,68 @@
+"""The orders for nodes that copy a volume (``agent.volumes.replication``), for standbys and moves. Pure."""
+
+import math
+from collections.abc import Sequence
+from datetime import datetime
+
+import msgspec
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.replication import ReplicaOrder, Replication
+from pyswarm.manager.volume_data.operations.steps import Order
+from pyswarm.proto import jobs as actions
+
+
+def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> ReplicaOrder:
+    """Describes the volume and the node of its copy."""
+    return ReplicaOrder(
+        uid=volume.uid,
+        name=volume.spec.name,
+        epoch=volume.replication.epoch,
+        size_bytes=volume.settings.size_bytes,
+        labels=volume.spec.labels,
+        target_id=target_id,
+        began_at_s=began_at_s,
+    )
+
+
+def round_orders(volume: Volume, target_id: str, began_at_s: int = 0) -> tuple[Order, Order]:
+    """Bring the target's copy up to date. The result of the first is the number of bytes sent."""
+    return _transfer(volume.node_id, replica_order(volume, target_id, began_at_s))
+
+
+def set_orders(volumes: Sequence[Volume], target_id: str, began_at_s: int, set_id: str) -> list[tuple[Order, ...]]:
+    """The steps of a round for volumes of one node: their snapshots of one moment, and then the orders of
+    ``round_orders`` for each. The target's copies change only with the last step."""
+    uids, node_id = tuple(volume.uid for volume in volumes), volumes[0].node_id
+    bodies = [
+        msgspec.structs.replace(replica_order(volume, target_id, began_at_s), set_id=set_id, set_uids=uids)
+        for volume in volumes
+    ]
+    snapshots = Order.of(node_id, actions.SNAPSHOT_REPLICAS, bodies)
+    return [(snapshots,), *(_transfer(node_id, body) for body in bodies)]
+
+
+def _transfer(node_id: str, body: ReplicaOrder) -> tuple[Order, Order]:
+    return (
+        Order.of(node_id, actions.SEND_REPLICA, body, peer=body.target_id),
+        Order.of(body.target_id, actions.RECEIVE_REPLICA, body, peer=node_id),
+    )
+
+
+def promote_order(volume: Volume, target_id: str) -> Order:
+    """Makes the target's copy the volume that tasks mount. The result is its epoch."""
+    return Order.of(target_id, actions.PROMOTE_REPLICA, replica_order(volume, target_id))
+
+
+def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
+    """The state after the copy on a node was promoted. A standby on a third node still has its data."""
+    new = Replication(epoch=max(epoch, state.epoch + 1), synchronous=state.synchronous)
+    if state.standby_node_id == target_id or state.newer_node_id:
+        return new
+    return msgspec.structs.replace(new, standby_node_id=state.standby_node_id, copied_at=state.copied_at)
+
+
+def age_s(volume: Volume, now: datetime) -> int | None:
+    """The age of the volume's standby, rounded up; None without one."""
+    copied_at = volume.replication.copied_at
+    return None if copied_at is None else max(math.ceil((now - copied_at).total_seconds()), 0)

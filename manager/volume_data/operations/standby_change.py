@@ -1,0 +1,95 @@
+"""Waits until a volume has got a synchronous standby, or has given it up. Pure.
+
+``manager.volume_data.synchronous`` does the work, also after this has failed. So it locks no volume.
+"""
+
+from collections.abc import Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.types import Volume
+from pyswarm.common.types.operation import Operation, OperationSpec
+from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+
+KIND = "standby-change"
+_PASSING = (Condition.PENDING, Condition.RESYNCHRONIZING, Condition.CURRENT, Condition.FAILING_OVER)
+_OF_STANDBY = (Condition.NO_HOST, Condition.DEGRADED, Condition.STANDBY_ERROR)
+
+
+class _Change(msgspec.Struct, frozen=True):
+    uid: str
+    is_synchronous: bool
+    former: VolumeSettings
+
+
+def begin(tx: Transaction, volume: Volume, former: VolumeSettings) -> Operation:
+    """Stores the operation for a volume whose settings were changed from ``former``."""
+    name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
+    spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels)
+    stored = tx.view.volumes.find(volume.id)
+    status = stored.replication.sync_status
+    if status is not None and status.condition is Condition.PRIMARY_ERROR and not volume.settings.is_synchronous:
+        # Going back may end the error, which would otherwise fail the operation at once.
+        tx.update(replace(stored, replication=replace(stored.replication, sync_status=SyncStatus(since=tx.now))))
+    return steps.begin(tx, spec, _change(volume, former), _step(volume))
+
+
+def continued(op: Operation, volume: Volume, former: VolumeSettings) -> Operation:
+    """Another operation that goes on as one of this kind, so that its user waits for the standby too."""
+    spec = replace(op.spec, kind=KIND, volumes=())
+    return steps.advanced(op, _step(volume), _change(volume, former), spec=spec, stops=(), is_committed=False)
+
+
+def undo(tx: Transaction, op: Operation) -> None:
+    """Gives the volume its former kind of standby again, for an operation that is being cancelled."""
+    change = steps.data_of(op, _Change)
+    volume, former = _volume(tx.view, change), change.former
+    if volume is not None and volume.settings.is_synchronous == change.is_synchronous:
+        settings = replace(volume.settings, standby=former.standby, is_synchronous=former.is_synchronous)
+        tx.update(replace(volume, settings=settings))
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """Completes once the standby is current, or the volume is an ordinary one again."""
+    change = steps.data_of(op, _Change)
+    if (volume := _volume(view, change)) is None:
+        raise NotFound("the volume was removed")
+    if volume.settings.is_synchronous != change.is_synchronous:
+        raise FailedPrecondition("the volume's standby was changed again")
+    status, hostname = volume.replication.sync_status, hostname_of(view, volume)
+    condition = status.condition if status is not None else Condition.PENDING
+    if condition is Condition.CURRENT if change.is_synchronous else status is None and not volume.is_on_drbd:
+        return Run((), lambda _tx, _results: steps.completed(op))
+    is_stuck = condition not in _PASSING and (change.is_synchronous or condition not in _OF_STANDBY)
+    if is_stuck or (is_gone(view, volume.node_id) and condition is Condition.PENDING):
+        detail = f" ({status.detail})" if status is not None and status.detail else ""
+        what = f"its state is {condition.value}{detail}" if is_stuck else f"{hostname} is down"
+        raise FailedPrecondition(f"{what}; the setting stays, and 'pyswarm status' says what to do")
+    if status is not None and condition is Condition.RESYNCHRONIZING:
+        return Wait(f"the copy: {human_bytes(status.out_of_sync_bytes)} left to send")
+    return Wait((status.detail if status is not None and condition is Condition.PENDING else "") or "its hosts")
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """The hosts follow the volume's settings."""
+    return ()
+
+
+def _change(volume: Volume, former: VolumeSettings) -> _Change:
+    return _Change(volume.uid, volume.settings.is_synchronous, former)
+
+
+def _step(volume: Volume) -> str:
+    return "setting up the standby" if volume.settings.is_synchronous else "ending the replication"
+
+
+def _volume(view: View, change: _Change) -> Volume | None:
+    return next((volume for volume in view.volumes.values() if volume.uid == change.uid), None)

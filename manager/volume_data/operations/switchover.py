@@ -1,0 +1,163 @@
+"""The part of moves and failovers that concerns volumes with a synchronous standby. Pure.
+
+It only stores what a user asks for, and waits. ``manager.volume_data.synchronous`` changes the roles.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.types.synchronous import Intent, Synchronous
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.copies import has_current_standby, volume_ref
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations.steps import Wait, running_on
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.manager.volume_data.roles import decisions
+from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
+
+#: A primary that waits for a standby which is up usually connects to it within seconds.
+KEEP_AFTER = timedelta(minutes=1)
+
+_UNCONFIRMED = (Condition.PRIMARY_RESTARTED, Condition.RESTORED)
+_WITHOUT_PRIMARY = (
+    Condition.PRIMARY_ERROR,
+    Condition.STANDBY_OUTDATED,
+    Condition.STANDBY_RESTARTED,
+    Condition.STANDBY_DOWN,
+    Condition.BLOCKED,
+)
+
+
+def state_of(volume: Volume) -> Synchronous:
+    """The volume's record; one that is off if it has none."""
+    return volume.replication.synchronous or Synchronous()
+
+
+def status_of(volume: Volume) -> SyncStatus:
+    """The volume's status; a pending one if it has none."""
+    return volume.replication.sync_status or SyncStatus()
+
+
+def _store(tx: Transaction, volume: Volume, state: Synchronous) -> None:
+    tx.update(replace(volume, replication=replace(volume.replication, synchronous=state)))
+
+
+def require_movable(view: View, volumes: Sequence[Volume], target: Node) -> None:
+    """Raises FailedPrecondition unless the node is, or can become, the standby of those that have one."""
+    for volume in volumes:
+        condition = status_of(volume).condition
+        is_going_back = volume.replication.sync_status is not None and not volume.settings.is_synchronous
+        if is_going_back or (volume.is_on_drbd and condition in (*_UNCONFIRMED, *_WITHOUT_PRIMARY)):
+            raise FailedPrecondition(
+                f"volume {volume.spec.name} cannot move while its state is {condition.value}: see 'pyswarm status'"
+            )
+        if standby_id(volume) == target.id and condition is Condition.STANDBY_ERROR:
+            raise FailedPrecondition(_standby_error(view, volume))
+    new = [each for each in volumes if each.is_on_drbd and standby_id(each) != target.id]
+    if new and (reason := why_incapable(target) or why_no_room(target, [each.settings for each in new])):
+        raise FailedPrecondition(f"{name_of_node(view, target.id)} cannot get volume {new[0].spec.name}: {reason}")
+
+
+def _standby_error(view: View, volume: Volume) -> str:
+    hostname = name_of_node(view, standby_id(volume))
+    return f"the standby of volume {volume.spec.name} on {hostname} does not work: {status_of(volume).detail}"
+
+
+def aim_at(tx: Transaction, volumes: Iterable[Volume], target_id: str) -> None:
+    """Makes that node the standby for as long as an operation uses the volumes."""
+    for volume in volumes:
+        _store(tx, volume, replace(state_of(volume), move_target_id=target_id))
+
+
+def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, since: datetime) -> Wait | None:
+    """None once that node has current standbys. Raises FailedPrecondition if it will not get them."""
+    for volume in volumes:
+        for node_id in (volume.node_id, target_id):
+            if is_gone(view, node_id):
+                raise FailedPrecondition(f"{name_of_node(view, node_id)} is down")
+        status, is_there = status_of(volume), standby_id(volume) == target_id
+        if is_there and state_of(volume).is_current:
+            continue
+        if status.condition is Condition.PRIMARY_ERROR:
+            raise FailedPrecondition(f"volume {volume.spec.name} does not work: {status.detail}")
+        if is_there and status.condition is Condition.STANDBY_ERROR and (status.since or since) >= since:
+            raise FailedPrecondition(_standby_error(view, volume))
+        if is_there and status.condition is Condition.RESYNCHRONIZING:
+            return Wait(f"the copy of {volume.spec.name}: {human_bytes(status.out_of_sync_bytes)} left to send")
+        return Wait(f"the standby of {volume.spec.name} to connect")
+    return None
+
+
+def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
+    """Asks for the volume's standby to become its primary."""
+    _store(tx, volume, decisions.requested(state_of(volume), intent))
+
+
+def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
+    """None once the volumes have left their node. Raises FailedPrecondition if they stay."""
+    for volume in filter(None, map(view.volumes.get, volume_ids)):
+        state, standby = state_of(volume), name_of_node(view, standby_id(volume))
+        if is_gone(view, standby_id(volume)):
+            raise FailedPrecondition(f"{standby} is down")
+        if state.intent is Intent.FORCE:
+            return Wait(f"{standby} to take over")
+        if state.intent not in (Intent.DEMOTE, Intent.TAKE_OVER) or not has_current_standby(volume):
+            raise FailedPrecondition(
+                f"the standby of volume {volume.spec.name} on {standby} lacks writes or has no complete copy, so "
+                f"the volume stays on {hostname_of(view, volume)}: see 'pyswarm status'"
+            )
+        if state.intent is Intent.DEMOTE:
+            return Wait(f"{hostname_of(view, volume)} to unmount {volume.spec.name}, which no container may use")
+        return Wait(f"{standby} to take over")
+    return None
+
+
+def release(tx: Transaction, op: Operation) -> None:
+    """Withdraws what an operation that has failed or was cancelled has asked for."""
+    for volume in list(tx.view.volumes.values()):
+        state = state_of(volume)
+        if state.move_target_id and (running_on(tx.view, volume.id) or op).id == op.id:
+            state = decisions.requested(state, Intent.NONE) if state.intent is Intent.DEMOTE else state
+            _store(tx, volume, replace(state, move_target_id=""))
+
+
+def waits_for_standby(view: View, volume: Volume, now: datetime) -> bool:
+    """Whether the volume's own host is up and waits in vain, so that a user may let it continue."""
+    status = status_of(volume)
+    if not volume.is_on_drbd or is_gone(view, volume.node_id) or status.condition not in _UNCONFIRMED:
+        return False
+    return is_gone(view, standby_id(volume)) or now - (status.since or now) >= KEEP_AFTER
+
+
+def keep(tx: Transaction, volume: Volume) -> None:
+    """Lets the volume's own host continue without its standby."""
+    _store(tx, volume, decisions.kept(state_of(volume)))
+
+
+def is_working(view: View, volume: Volume) -> bool:
+    """Whether the volume's own host is up, and has not lost it."""
+    is_lost = is_gone(view, volume.node_id) or volume.is_missing
+    return not is_lost and status_of(volume).condition not in _WITHOUT_PRIMARY
+
+
+def require_promotable(view: View, volume: Volume) -> None:
+    """Raises FailedPrecondition unless a user may have the volume's standby promoted."""
+    state, name, standby = state_of(volume), volume.spec.name, name_of_node(view, standby_id(volume))
+    if has_current_standby(volume):
+        return
+    if is_working(view, volume) and status_of(volume).condition in _UNCONFIRMED:
+        raise FailedPrecondition(f"the hosts of volume {name} are connecting: try again in a minute")
+    if is_working(view, volume):
+        raise FailedPrecondition(
+            f"the standby of volume {name} lacks writes that {hostname_of(view, volume)} has: "
+            f"'pyswarm volume move {volume_ref(view, volume)} {standby}' waits until it is current"
+        )
+    if not (state.is_current or state.is_restored or state.outdated_at):
+        raise FailedPrecondition(f"the standby of volume {name} has no complete copy: restore a backup instead")

@@ -1,0 +1,60 @@
+"""Writes the files that a client sends into an existing volume. Pure.
+
+The tasks run until the node has all files. They are stopped while it compares and writes, because a program may
+save its data only when it ends. From there on the operation needs no client, and its end starts the tasks again.
+"""
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.baseline import SyncOrder
+from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run
+from pyswarm.proto import jobs as actions
+
+KIND = "sync"
+_RECEIVING, _WRITING = "receiving", "writing"
+
+
+class _Data(msgspec.Struct, frozen=True):
+    node_id: str
+    name: str
+    sender: StreamEnd
+
+
+def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
+    """Stores the operation. The gateway at ``sender`` sends the archive."""
+    name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
+    spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels, volumes=(volume.id,))
+    return steps.begin(tx, spec, _Data(volume.node_id, volume.spec.name, sender), _RECEIVING)
+
+
+def next_step(_view: View, op: Operation) -> Run:
+    """The node's job for the present step. The operation has a result only if nothing was written."""
+
+    def then(_tx: Transaction, results: Sequence[bytes]) -> Operation:
+        if op.step == _RECEIVING:
+            return steps.advanced(op, _WRITING, stops=op.spec.volumes, is_committed=True)
+        return steps.completed(op, "nothing was written: the volume has changed" if results[0] else "")
+
+    return Run(
+        [_order(op, actions.RECEIVE_EDITS) if op.step == _RECEIVING else _order(op, actions.WRITE_EDITS)], then
+    )
+
+
+def cleanup(_view: View, op: Operation) -> Sequence[Order]:
+    """Removes what the node has received."""
+    return [_order(op, actions.DISCARD_EDITS)]
+
+
+def _order(op: Operation, action: actions.Action[SyncOrder, Any]) -> Order:
+    data = steps.data_of(op, _Data)
+    order = SyncOrder(volume=data.name, archive=replace(data.sender, id=op.id))
+    return Order.of(data.node_id, action, order)

@@ -1,0 +1,166 @@
+"""Which nodes can take a group's volumes together with its tasks. Pure."""
+
+from collections.abc import Container, Iterable, Iterator
+from contextlib import contextmanager
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
+from pyswarm.common.types.node import NodeStatus
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
+from pyswarm.manager.resources.volume_records.paths import inclusion
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.scheduler.filters import NodeFilters
+from pyswarm.manager.tasks.scheduler.group_filters import wanted_tasks
+from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
+from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
+from pyswarm.manager.tasks.scheduler.plan import Snapshot, TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.scheduler import policy_of, templated_in
+from pyswarm.manager.volume_data.operations.path_targets import require_paths
+from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
+
+
+class Capacity:
+    """What the scheduler would say about groups and tasks on some nodes."""
+
+    def __init__(self, view: View, nodes: Iterable[Node]) -> None:
+        self._view = view
+        cluster = ClusterLoad(nodes)
+        for node_id in cluster.loads:
+            for task in view.tasks.by_node(node_id):
+                cluster.observe_task(None, task)
+        self._snapshot = Snapshot(
+            cluster, policy_of(view.cluster), templated=templated_in(view), networks=view.networks.values()
+        )
+        self._taken: list[tuple[Task, str]] = []
+
+    def obstacle(self, group: Group, node_id: str) -> str:
+        """Why the group's tasks would not all be placed on the node; empty if they would."""
+        filters = self._snapshot.filters_for(group)
+        if not group.slots or (failed := filters.failed(self._snapshot.cluster.loads[node_id])) is None:
+            return ""
+        owner = filters.owner(failed)
+        names = sorted(service.spec.name for service in ([owner] if owner else group.services.values()))
+        return f"{', '.join(names)} could not run on {name_of_node(self._view, node_id)}: {failed.explain(1)}"
+
+    def take(self, group: Group, node_id: str) -> None:
+        """Counts the group on the node, for the groups that are asked about later."""
+        load = self._snapshot.cluster.loads[node_id]
+        for task in wanted_tasks(group):
+            if not group.services[task.service_id].spec.mode.is_job:
+                self._snapshot.place(task, node_id, load.claim(self._snapshot.requirements_of(task).generic))
+                self._taken.append((task, node_id))
+
+    def schedule(self, tasks: Iterable[Task], groups: Groups, now_s: float) -> list[TaskPlacement]:
+        """Places tasks without data as the scheduler does, and counts them."""
+        self._snapshot.groups = GroupNodes(groups)
+        placements = [each for each in plan_placements(tasks, self._snapshot, now_s) if each is not None]
+        self._taken += [(each.task, each.node_id) for each in placements if each.node_id]
+        return placements
+
+    def fits(self, task: Task, node_id: str) -> bool:
+        """Whether the node could take the task."""
+        filters = NodeFilters(self._snapshot.requirements_of(task), self._snapshot.policy)
+        return filters.failed(self._snapshot.cluster.loads[node_id]) is None
+
+    @contextmanager
+    def without(self, node_id: str) -> Iterator[None]:
+        """Lets a node be down for a while. What is counted meanwhile is forgotten afterwards."""
+        cluster, counted = self._snapshot.cluster, len(self._taken)
+        if (node := cluster.find(node_id)) is not None:
+            cluster.observe_node(node_id, replace(node, status=NodeStatus(state=NodeState.DOWN)))
+        try:
+            yield
+        finally:
+            while len(self._taken) > counted:
+                self._snapshot.unplace(*self._taken.pop())
+            cluster.observe_node(node_id, node)
+
+
+def require_open(group: Group, node: Node) -> None:
+    """Refuses a node on which the group's slots could not start: their tasks would stop for nothing."""
+    for service in group.services.values():
+        if (fitness := Fitness(service, {})).is_open(node):
+            continue
+        hostname, name = node.description.hostname, service.spec.name
+        if mismatch := fitness.mismatch(node):
+            remedy = "choose another node" if fitness.meets_constraints(node) else _remedy(service)
+            raise FailedPrecondition(f"{hostname} {mismatch}: {remedy}")
+        raise FailedPrecondition(
+            f"{hostname} takes no new tasks, so {name} could not start there: "
+            f"run 'pyswarm node update --availability active {node.id}' first"
+        )
+
+
+def _remedy(service: Service) -> str:
+    added = service.spec.labels.get(HOST_LABEL)
+    if added not in service.spec.task_template.placement.constraints:
+        return "change them first"
+    return inclusion(service) or (
+        f"'pyswarm compose up' has added {added}, and removes it unless a path or tmpfs of that host is used"
+    )
+
+
+def name_of_node(view: View, node_id: str) -> str:
+    """A node's host name, or else its id."""
+    node = view.nodes.get(node_id)
+    return (node.description.hostname if node is not None else "") or node_id
+
+
+def require_movable(view: View, group: Group) -> None:
+    """Raises FailedPrecondition unless the node of the group's first volume can send those that it has, and all
+    their tasks would follow them."""
+    first = group.volumes[0]
+    for volume in group.beside_first:
+        if why := why_left_behind(view, volume):
+            raise FailedPrecondition(f"{why}: remove its mount")
+    if is_gone(view, first.node_id):
+        raise FailedPrecondition(f"{hostname_of(view, first)} is down, so {first.spec.name} cannot be copied")
+    require_upgraded(view.nodes.find(first.node_id))
+
+
+def require_target(view: View, group: Group, node: Node) -> None:
+    """Raises FailedPrecondition unless the node can take those volumes, and run the group's tasks."""
+    first, hostname = group.volumes[0], name_of_node(view, node.id)
+    if node.id == first.node_id:
+        raise FailedPrecondition(f"volume {first.spec.name} is on {hostname} already")
+    if is_gone(view, node.id):
+        raise FailedPrecondition(f"{hostname} is down: choose another node")
+    if running_on(view, node.id) is not None:
+        raise FailedPrecondition(f"{hostname} is being drained: choose another node")
+    require_upgraded(node)
+    for volume in group.beside_first:
+        if volume_id(node.id, name := volume.spec.name) in view.volumes:
+            raise AlreadyExists(f"{hostname} has a volume {name} already: remove it, or choose another node")
+    require_paths(view, node, (volume.spec.name for volume in group.beside_first))
+    require_open(group, node)
+    if obstacle := Capacity(view, [node]).obstacle(group, node.id):
+        raise FailedPrecondition(obstacle)
+
+
+def best_target(view: View, group: Group, excluded: Container[str] = ()) -> Node:
+    """The node to move a group to: one that has others of its volumes, or their standby, or else the one with the
+    fewest tasks. Raises FailedPrecondition if none can take it."""
+    first = group.volumes[0]
+    holders = {volume.node_id for volume in group.volumes}
+    standbys = {volume.replication.any_standby_id for volume in group.volumes}
+
+    def rank(node: Node) -> tuple[bool, bool, int, str]:
+        tasks = sum(task.is_wanted for task in view.tasks.by_node(node.id))
+        return node.id not in holders, node.id not in standbys, tasks, node.id
+
+    reason = "there is no other active node"
+    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
+    for node in sorted((n for n in active if n.id != first.node_id and n.id not in excluded), key=rank):
+        try:
+            require_target(view, group, node)
+        except (AlreadyExists, FailedPrecondition) as exc:
+            reason = str(exc)
+        else:
+            return node
+    raise FailedPrecondition(f"no node can take volume {first.spec.name}: {reason}")

@@ -1,0 +1,88 @@
+"""Chooses what each volume of a project gets in a restore. Pure."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pyswarm.common.errors import NotFound
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import Copy
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.volume_data.backups import records, replacement
+from pyswarm.manager.volume_data.operations.path_targets import recorded_inside
+from pyswarm.manager.volume_data.projects import data
+from pyswarm.manager.volume_data.recovery.moments import CopyChooser
+
+
+class Choice(NamedTuple):
+    """``sources`` has the volumes of the plan's parts, each with its backup or its replaced data."""
+
+    plan: ProjectData
+    sources: list[tuple[Volume, Backup | Volume]]
+
+
+def choose(view: View, project: str, request: ProjectRestoreRequest) -> Choice:
+    """Raises NotFound if a backup that was asked for cannot be used: the rest would not fit without it."""
+    volumes = data.volumes_of(view, project)
+    if running := data.running_backup(view, volumes):
+        return Choice(ProjectData(waits_for=running), [])
+    readable = (each for each in records.listed(view) if records.is_reachable(view, each.repository))
+    backups = records.by_volume(records.distinct(view, (each for each in readable if each.may_be_intact)))
+    _require_backups(view, request.backups, (each for own in backups.values() for each in own))
+
+    def copies(volume: Volume) -> list[Copy]:
+        return sorted(_copies(volume, backups.get(volume.uid, ()), request), key=lambda each: each.at)[::-1]
+
+    chooser, parts, left_out = CopyChooser(view, copies, is_consistent=True), [], []
+    sources: list[tuple[Volume, Backup | Volume]] = []
+    for volume in volumes:
+        name, copy = data.shown(view, volume), next(iter(chooser.copies(volume)), None)
+        kept_id = volume_id(volume.node_id, replacement.kept_name(volume.spec.name, request.replaced))
+        source = view.volumes.get(kept_id) if request.replaced else copy.backup if copy is not None else None
+        if source is None:
+            left_out.append(Part(volume=name, reason=_why_none(request)))
+        elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
+            left_out.append(Part(volume=name, reason=f"it contains {inner[0].spec.name}, which is kept by itself"))
+        elif data.is_shared(view, volume, project):
+            backup_id = source.original_id if isinstance(source, Backup) else ""
+            left_out.append(Part(volume=name, backup_id=backup_id, reason="other services keep data in it too"))
+        else:
+            sources.append((volume, source))
+            if isinstance(source, Backup) and copy is not None:
+                parts.append(Part(volume=name, backup_id=source.original_id, at=copy.at))
+            else:
+                parts.append(Part(volume=name))
+    return Choice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
+
+
+def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[Copy]:
+    """Backups of data that was replaced since count only for somebody who names them, or their time."""
+    if request.backups:
+        backups = (each for each in backups if each.original_id in request.backups)
+    elif request.at is not None:
+        backups = (each for each in backups if each.is_good and each.made_at <= request.at)
+    else:
+        backups = (b for b in backups if b.is_good and not volume.is_superseded(b.fresh_at, b.original_id))
+    return [Copy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups]
+
+
+def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -> None:
+    for missing in sorted(set(ids) - {backup.original_id for backup in usable}):
+        copies = records.by_original(records.listed(view)).get(missing, [])
+        if not copies:
+            why = "it was removed, or never completed"
+        elif not any(each.may_be_intact for each in copies):
+            why = "it is damaged"
+        else:
+            why = "the host that keeps it is down"
+        raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'compose restore --at' takes others")
+
+
+def _why_none(request: ProjectRestoreRequest) -> str:
+    if request.replaced:
+        return "it has no replaced data of that time"
+    return "it has no backup from then" if request.backups or request.at is not None else "it has no backup"

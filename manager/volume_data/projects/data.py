@@ -1,0 +1,71 @@
+"""Finds the services and the data of a project. Pure."""
+
+from collections.abc import Iterable
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Service, Volume
+from pyswarm.common.types.project_data import Part
+from pyswarm.common.types.replacement import KEPT_INFIX
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.operations import steps
+
+
+def services_of(view: View, project: str) -> list[Service]:
+    """By name."""
+    found = (each for each in view.services.values() if each.spec.labels.get(STACK_LABEL) == project)
+    return sorted(found, key=lambda service: service.spec.name)
+
+
+def volumes_of(view: View, project: str) -> list[Volume]:
+    """What its services keep data in, and its unused volumes. Without caches and replaced data."""
+    # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
+    deployed = {s.name for d in view.deployments.values() if d.spec.name == project for s in d.spec.services}
+
+    def is_own(volume: Volume) -> bool:
+        if users := _stacks_using(view, volume):
+            return project in users
+        if is_path(volume.spec.name):
+            # It has no labels, but remembers its services.
+            names = (claim.service_name for claim in volume.claims)
+            return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
+        return volume.spec.labels.get(STACK_LABEL) == project and KEPT_INFIX not in volume.spec.name
+
+    whole = (each for each in view.volumes.values() if each.has_data and not each.restore.is_incomplete)
+    found = (each for each in whole if not each.settings.is_cache and is_own(each))
+    return sorted(found, key=lambda volume: (volume.spec.name, volume.node_id))
+
+
+def is_shared(view: View, volume: Volume, project: str) -> bool:
+    """Whether services outside the project keep data in it too."""
+    return bool(_stacks_using(view, volume) - {project})
+
+
+def _stacks_using(view: View, volume: Volume) -> set[str]:
+    services = (view.services.get(claim.service_id) for claim in volume.claims)
+    return {service.spec.labels.get(STACK_LABEL, "") for service in services if service is not None}
+
+
+def shown(view: View, volume: Volume) -> str:
+    """Its name with its host, as commands take it."""
+    return on_host(hostname_of(view, volume), volume.spec.name)
+
+
+def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
+    """The volume with the backup that it has so far, if any."""
+    backup = next((copy.backup for copy in copies_of(view, volume) if copy.backup is not None), None)
+    if backup is None:
+        return Part(volume=shown(view, volume), reason=reason)
+    return Part(volume=shown(view, volume), backup_id=backup.original_id, at=backup.fresh_at, reason=reason)
+
+
+def running_backup(view: View, volumes: Iterable[Volume]) -> str:
+    """The title of a backup of one of them that has to end first; empty if there is none. One of the default
+    schedule gives way, but that of a deployment is what a rollback needs."""
+    ids = {volume.id for volume in volumes}
+    backups = (op for op in steps.unfinished(view) if op.spec.kind == records.BACKUP)
+    awaited = (op for op in backups if op.spec.is_for_deployment or not op.spec.is_preemptible)
+    return next((steps.title(op) for op in awaited if not ids.isdisjoint(op.spec.volumes)), "")

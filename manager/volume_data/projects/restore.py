@@ -1,0 +1,219 @@
+"""The operation that restores a project. Its parts replace one volume each, and it keeps them in step: all restore
+beside their data, the services stop, all swap, and the services start. Pure.
+
+A failure before the first swap starts the services on their data. A later one leaves them stopped, as some volumes
+may have been swapped and others not.
+"""
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from datetime import datetime
+from itertools import takewhile
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Service, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.common.types.service import ServiceStop
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.consensus.state.statuses import is_on_live_node
+from pyswarm.manager.tasks.orchestrator.plan_stopped import started
+from pyswarm.manager.tasks.orchestrator.schedule import resumed
+from pyswarm.manager.volume_data.backups import replacement
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.projects import data
+
+KIND = "project-restore"
+_RESTORING, _STOPPING, _CHECKING = "restoring beside the data", "stopping the services", "checking the volumes"
+_SWAPPING, _STARTING = "swapping", "starting the services"
+
+
+class _State(msgspec.Struct, frozen=True, kw_only=True):
+    part_ids: tuple[str, ...] = ()
+    stays_stopped: bool
+    #: The services that it has stopped and is to start again, in the order of their stop.
+    stopped_ids: tuple[str, ...] = ()
+    #: Why nothing was swapped.
+    error: str = ""
+
+
+def begin(
+    tx: Transaction,
+    project: str,
+    sources: Sequence[tuple[Volume, Backup | Volume]],
+    replaced: str,
+    *,
+    stays_stopped: bool,
+) -> Operation:
+    """The result is the time in the names of the replaced data. If the ``sources`` are such data, that time is
+    ``replaced``."""
+    state = _State(stays_stopped=stays_stopped)
+    # This name locks the project as a volume's ID does the volume.
+    spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
+    failed = _failed_swaps(tx.view, project)
+    op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
+    for volume, source in sources:
+        if (earlier := next((e for e in failed if _has_got(volume, source, e, replaced)), None)) is not None:
+            # A second swap would put its replaced data back, or give the restored data that name.
+            text = f"{data.shown(tx.view, volume)} was swapped by an earlier attempt"
+            way_back = "" if replaced else f": 'compose restore --replaced {earlier.result}' brings its data back"
+            op = replace(op, warnings=(*op.warnings, text + way_back))
+            continue
+        part = replacement.begin(tx, volume, source, replacement.node_for(tx.view, volume, None))
+        tx.update(replace(part, spec=replace(part.spec, parent=op.id, labels=spec.labels)))
+        part_ids.append(part.id)
+    time = replaced or replacement.time_in_name(tx.now)
+    tx.update(steps.advanced(op, _RESTORING, replace(state, part_ids=tuple(part_ids)), result=time))
+    return tx.view.operations.find(op.id)
+
+
+def _ended(view: View, project: str) -> list[Operation]:
+    """The project's restores as far as operations are kept, the latest first."""
+    own = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, project))
+    return sorted((op for op in own if op.state.ended), key=lambda op: op.created_at, reverse=True)
+
+
+def _failed_swaps(view: View, project: str) -> list[Operation]:
+    """Those that have left the data half swapped, if no service has run on it since."""
+    stops = [service.stopped for service in data.services_of(view, project) if _lasts(service)]
+    failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended(view, project))
+    return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
+
+
+def _has_got(volume: Volume, source: Backup | Volume, op: Operation, replaced: str) -> bool:
+    last = volume.replacement
+    if last is None or not op.created_at <= last.at <= op.updated_at:
+        return False
+    if isinstance(source, Volume):
+        return not last.backup_id and op.result == replaced
+    return source.original_id == last.backup_id or source.started_at >= last.at
+
+
+def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
+    """The result of the project's last restore if that has begun ``since``, and has put these backups in place."""
+    for op in _ended(view, project)[:1]:
+        swaps = (volume.replacement for volume in data.volumes_of(view, project))
+        got = {each.backup_id for each in swaps if each is not None and each.at >= op.created_at}
+        if op.state is OperationState.COMPLETED and op.created_at >= since and got and got.issubset(backup_ids):
+            return op.result
+    return ""
+
+
+def running_for(view: View, project: str) -> Operation | None:
+    """The project's restore, if one is in progress."""
+    return steps.running_on(view, f"project {project}")
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """Every step is a change of the store."""
+    state = steps.data_of(op, _State)
+    if op.step == _STARTING:
+        return _change(lambda tx: _start(tx, op, state))
+    parts = [view.operations.find(part_id) for part_id in state.part_ids]
+    failed = [part for part in parts if part.state is not OperationState.RUNNING]
+    if op.step == _SWAPPING:
+        if waited := [part for part in parts if part not in failed and part.step != replacement.STARTING]:
+            return Wait(f"the {steps.title(waited[0])}")
+        return _change(lambda tx: _swapped(tx, op, state, parts))
+    if failed:
+        return _change(lambda tx: _give_up(tx, op, state, _error_of(failed[0])))
+    if op.step == _STOPPING:
+        return _stop(view, op, state)
+    awaited = replacement.STAGED if op.step == _RESTORING else replacement.CHECKED
+    if waited := [part for part in parts if part.step != awaited]:
+        return Wait(f"the {steps.title(waited[0])}")
+    if op.step == _RESTORING:
+        # A cancellation from here on would leave the services stopped.
+        return _change(lambda _tx: steps.advanced(op, _STOPPING, is_committed=True))
+    return _change(lambda tx: _continue_parts(tx, op, state, _SWAPPING))
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """Nothing: each part cleans up after itself."""
+    return ()
+
+
+def _change(change: Callable[[Transaction], Operation]) -> Run:
+    return Run((), lambda tx, _results: change(tx))
+
+
+def _error_of(part: Operation) -> str:
+    return f"{part.spec.name}: {part.error or 'cancelled'}"
+
+
+def _running_parts(view: View, state: _State) -> Iterator[Operation]:
+    parts = map(view.operations.get, state.part_ids)
+    return (part for part in parts if part is not None and part.state is OperationState.RUNNING)
+
+
+def _stop(view: View, op: Operation, state: _State) -> Run | Wait:
+    """As ``compose stop``: each service once those that depend on it have ended."""
+    services = data.services_of(view, op.spec.name)
+    for service in (each for each in services if each.stopped is not None):
+        if _has_tasks(view, service):
+            return Wait(f"service {service.spec.name} to stop")
+    running = [each for each in services if each.stopped is None and (_lasts(each) or _has_tasks(view, each))]
+    if not running:
+        return _change(lambda tx: _continue_parts(tx, op, state, _CHECKING))
+    needed = {dependency.service for each in running for dependency in each.spec.pyswarm.depends_on}
+    batch = [each.id for each in running if each.spec.name not in needed][: MAX_CHANGES - 1]
+
+    def stop(tx: Transaction) -> Operation:
+        found = [service for service in map(tx.view.services.get, batch) if service is not None]
+        for service in found:
+            tx.update(replace(service, stopped=ServiceStop(at=tx.now)))
+        stopped_ids = (*state.stopped_ids, *(each.id for each in found if _lasts(each)))
+        return steps.advanced(op, _STOPPING, replace(state, stopped_ids=stopped_ids))
+
+    return _change(stop)
+
+
+def _lasts(service: Service) -> bool:
+    """A job that runs once, such as a migration, must not run again on the restored data."""
+    return not service.spec.mode.is_job or service.schedule is not None
+
+
+def _has_tasks(view: View, service: Service) -> bool:
+    tasks = (task for task in view.tasks.by_service(service.id) if not task.status.state.ended)
+    return any(task.is_wanted or (task.is_placed and is_on_live_node(view, task)) for task in tasks)
+
+
+def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) -> Operation:
+    """The operation holds the tasks of all volumes too, so that not even ``compose start`` runs one meanwhile."""
+    parts = [replacement.continued(part) for part in _running_parts(tx.view, state)]
+    if len(parts) < len(state.part_ids):
+        return steps.advanced(op, op.step)
+    for part in parts:
+        tx.update(part)
+    return steps.advanced(op, step, stops=tuple(each for part in parts for each in part.stops))
+
+
+def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Operation:
+    for part in list(_running_parts(tx.view, state)):
+        tx.update(steps.aborted(part, ""))
+    return steps.advanced(op, _STARTING, replace(state, error=f"{error}; no data was changed"), stops=())
+
+
+def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Operation]) -> Operation:
+    op = replace(op, warnings=(*op.warnings, *(warning for part in parts for warning in part.warnings)))
+    for part in list(_running_parts(tx.view, state)):
+        tx.update(steps.completed(part, part.result))
+    if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
+        start = "" if state.stays_stopped else f", and then run 'pyswarm compose -p {op.spec.name} start'"
+        remedy = f"the services stay stopped: repeat the command{start}"
+        return steps.aborted(op, f"{_error_of(failed[0])}; {remedy}")
+    return steps.completed(op, op.result) if state.stays_stopped else steps.advanced(op, _STARTING, stops=())
+
+
+def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
+    """Dependencies first, or those that need them would not wait for them."""
+    left = list(state.stopped_ids)
+    for _ in range(min(len(left), MAX_CHANGES - 1)):
+        if (service := tx.view.services.get(left.pop())) is not None and service.stopped is not None:
+            tx.update(started(resumed(service, tx.now), tx.view.services.by_name))
+    if left:
+        return steps.advanced(op, _STARTING, replace(state, stopped_ids=tuple(left)))
+    return steps.aborted(op, state.error) if state.error else steps.completed(op, op.result)

@@ -1,0 +1,403 @@
+"""Decides from which copies, and on which node, the volumes of a lost node continue. Pure."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import contextmanager
+from datetime import datetime
+
+from pyswarm.common.docker.path_labels import CACHE, path_label
+from pyswarm.common.docker.recorded_paths import source_of
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
+from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
+from pyswarm.common.types.hosts import PathInfo
+from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.sync_status import Condition
+from pyswarm.common.types.volume import Obstacle, RestoreState
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import given_up_on
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backupstores.choice import stores_of
+from pyswarm.manager.volume_data.operations import failover
+from pyswarm.manager.volume_data.operations.path_targets import require_paths, why_refused
+from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
+from pyswarm.manager.volume_data.operations.switchover import status_of
+from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.recovery.caches import may_be_cache
+from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
+from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
+
+_DAILY = "backup-every=1d backup-max-pause=5m"
+#: Why a node cannot run a group's services, for reasons that the scheduler does not know.
+Check = Callable[[Group, Node], Problem | None]
+
+
+class GroupPlanner:
+    """Places groups on ``targets``, and remembers what it has placed. ``stray_ids`` are those of the volumes that
+    nodes have without the swarm using them. ``path_infos`` is what nodes have at recorded paths, by such ids."""
+
+    def __init__(
+        self,
+        view: View,
+        targets: Sequence[Node],
+        stray_ids: Set[str],
+        check: Check | None = None,
+        *,
+        is_consistent: bool = False,
+        path_infos: Mapping[str, PathInfo] | None = None,
+    ) -> None:
+        self._path_infos = path_infos or {}
+        self._stray_ids = stray_ids
+        self.capacity = Capacity(view, targets)
+        self.groups = Groups(view.services.values(), view.volumes.values())
+        self.chooser = CopyChooser(view, self._readable, is_consistent=is_consistent)
+        self._view = view
+        self._targets = targets
+        self._check = check
+        self._present_ids = {node.id for node in view.nodes.values() if not node.status.is_away}
+        self._stores = {store.name for store in stores_of(view).stores}
+        self._backups = records.by_volume(records.listed(view))
+        self._volumes: dict[str, list[Volume]] = {}
+        for volume in sorted(view.volumes.values(), key=lambda volume: volume.spec.name):
+            self._volumes.setdefault(volume.node_id, []).append(volume)
+        restores = (op for op in view.operations.values() if op.spec.kind == records.RESTORE)
+        #: The ids of volumes whose restore has failed, perhaps because of their node.
+        self._failed = {each for op in restores if op.state is OperationState.FAILED for each in op.spec.volumes}
+        #: By the node that gets them.
+        self._placed: dict[str, list[Volume]] = {}
+
+    @contextmanager
+    def without(self, node_id: str) -> Iterator[None]:
+        """Lets a node be lost for a while. What is placed meanwhile is forgotten afterwards."""
+        present_ids = self._present_ids
+        self._present_ids = present_ids - {node_id}
+        self.chooser.forget()
+        try:
+            with self.capacity.without(node_id):
+                yield
+        finally:
+            self._present_ids, self._placed = present_ids, {}
+            self.chooser.forget()
+
+    def groups_on(self, node_id: str) -> list[Group]:
+        """The groups of the node's volumes that a slot mounts, that have a copy, or that need none."""
+        found: list[Group] = []
+        seen: set[str] = set()
+        for volume in self._volumes.get(node_id, ()):
+            if volume.id not in seen and (
+                (group := self.groups.of_volume(volume)).slots
+                or self._has_copy(volume)
+                or volume.settings.is_cache
+            ):
+                seen |= {each.id for each in group.volumes}
+                found.append(group)
+        return found
+
+    def _has_copy(self, volume: Volume) -> bool:
+        return volume.uid in self._backups or bool(volume.replication.any_standby_id)
+
+    def lost_of(self, group: Group) -> list[Volume]:
+        """The group's volumes whose node is lost."""
+        return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
+
+    def copies(self, volume: Volume) -> list[Copy]:
+        """The copy from which the volume continues, and then the older ones that can be read."""
+        return self.chooser.copies(volume)
+
+    def _readable(self, volume: Volume) -> list[Copy]:
+        return [
+            copy
+            for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ()))
+            if copy.node_id in self._present_ids or (copy.backup and copy.backup.repository.store in self._stores)
+        ]
+
+    def why_no_backup(self, volume: Volume) -> str:
+        """For a volume that has no backup among its ``copies``."""
+        copies = copies_of(self._view, volume, self._backups.get(volume.uid, ()))
+        if node_ids := [copy.node_id for copy in copies if copy.backup]:
+            if any(node_id in self._view.nodes for node_id in node_ids):
+                return "its backups are on nodes that are down"
+            return f"its backups are {'on nodes' if any(node_ids) else 'in stores'} that were removed"
+        return f"it has no {'good ' if volume.uid in self._backups else ''}backup"
+
+    def plan(self, group: Group, seen_at: datetime) -> GroupPlan:
+        """Continues a group from the chosen copy of each volume. Its node was running until ``seen_at``."""
+        lost = self.lost_of(group)
+        # A standby can only be promoted where it is, and a restore that has begun has its node.
+        fixed = (self._receiver(volume) or self._standby_node(volume) for volume in lost)
+        only = next(filter(None, fixed), "")
+        usable = {v.id: [c for c in self.copies(v) if c.backup or c.node_id == only] for v in lost}
+        used = {key: copies[0] for key, copies in usable.items() if copies}
+        volumes = tuple(self._volume_plan(volume, only, used, seen_at) for volume in lost)
+        service_ids = tuple(group.services)
+        uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
+        target = self._no_copy(uncopied[0], group, only) if uncopied else self.target(group, lost, only=only)
+        if isinstance(target, Problem):
+            return GroupPlan(volumes=volumes, service_ids=service_ids, problem=target)
+        self.take(group, lost, target)
+        return GroupPlan(
+            volumes=volumes,
+            service_ids=service_ids,
+            node_id=target.id,
+            hostname=target.description.hostname,
+            is_automatic=all(each.is_current for each in volumes) and self._fails_over(group),
+        )
+
+    def _fails_over(self, group: Group) -> bool:
+        """Whether the leader promotes the group's current standbys by itself."""
+        is_held = any(status_of(each).condition is Condition.PRIMARY_CONNECTED for each in group.volumes)
+        return not is_held and not failover_obstacle(self._view, group)
+
+    def _replacing(self, volume: Volume) -> Operation | None:
+        op = running_on(self._view, volume.id)
+        return op if op is not None and op.spec.kind in (records.RESTORE, failover.KIND) else None
+
+    def _receiver(self, volume: Volume) -> str:
+        """The node on which an operation is replacing the volume."""
+        if (op := self._replacing(volume)) is None:
+            return ""
+        return next(
+            (each for each in self._present_ids if volume_id(each, volume.spec.name) in op.spec.volumes), ""
+        )
+
+    def _standby_node(self, volume: Volume) -> str:
+        """The node of the volume's chosen copy, unless that is a backup."""
+        if volume.replication.newer_node_id in self._present_ids:
+            return volume.replication.newer_node_id
+        copies = self.copies(volume)
+        return copies[0].node_id if copies and copies[0].backup is None else ""
+
+    def _volume_plan(self, volume: Volume, node_id: str, used: Copies, seen_at: datetime) -> VolumePlan:
+        name, op = volume.spec.name, self._replacing(volume)
+        operation_id = op.id if op is not None else ""
+        if volume.settings.is_cache and op is None:
+            return VolumePlan(volume_id=volume.id, name=name, source="cache")
+        if node_id and volume.replication.newer_node_id == node_id:
+            return VolumePlan(volume_id=volume.id, name=name, source="standby", operation_id=operation_id)
+        copy, consistent = used.get(volume.id), self.chooser.consistent_copy(volume)
+        if copy is None:
+            return VolumePlan(volume_id=volume.id, name=name)
+        return VolumePlan(
+            volume_id=volume.id,
+            name=name,
+            source="backup" if copy.backup else "standby",
+            backup_id=copy.backup.original_id if copy.backup else "",
+            copied_at=None if copy.at == CURRENT else copy.at,
+            is_current=copy.at == CURRENT,
+            is_in_doubt=volume.settings.is_synchronous and copy.backup is None and copy.at != CURRENT,
+            loss_s=_loss_s(copy, seen_at),
+            operation_id=operation_id,
+            newer_hostname=self._newer_hostname(volume, copy),
+            is_mixed=self.chooser.is_mixed(volume, used),
+            consistent_loss_s=None if consistent is None else _loss_s(consistent, seen_at),
+        )
+
+    def _newer_hostname(self, volume: Volume, used: Copy) -> str:
+        for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ())):
+            node = self._view.nodes.get(copy.node_id)
+            if copy.at > used.at and node is not None and node.status.is_away and node.id != volume.node_id:
+                return node.description.hostname
+        return ""
+
+    def _no_copy(self, volume: Volume, group: Group, target_id: str) -> Problem:
+        view, name = self._view, volume.spec.name
+        if copies := self.copies(volume):
+            cause = (
+                f"volume {name} has no backup, and its standby is on {name_of_node(view, copies[0].node_id)} "
+                f"while the volumes that it is used with continue on {name_of_node(view, target_id)}"
+            )
+        else:
+            has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
+            cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
+        ref = volume_ref(view, volume)
+        label = _cache_label(name, group)
+        discard = f"discard its data with 'pyswarm volume update --cache true {ref}' (the label {label})"
+        if is_gone(view, volume.node_id):
+            empty = (
+                discard if may_be_cache(volume, group) else f"start empty with '{removal_command(view, volume)}'"
+            )
+            return Problem(cause=cause, remedy=f"bring the host back, or {empty}")
+        if not self._present_ids:
+            return Problem(
+                cause=cause,
+                remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
+            )
+        remedy = f"make one with 'pyswarm volume backup {ref}'"
+        if is_path(name) and volume.unprotected is Obstacle.TOO_LARGE and (target := _target_of(name, group)):
+            remedy += f", or give it a schedule with the label {path_label(target, _DAILY)}"
+        if may_be_cache(volume, group):
+            remedy += f", or let a failover {discard}"
+        return Problem(cause=cause, remedy=remedy)
+
+    def target(
+        self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
+    ) -> Node | Problem:
+        """The node for a group's ``lost`` volumes: that of its other volumes, or one with the lost host's name or
+        the fewest volumes. With ``may_wait``, one without room for the tasks is better than none."""
+        required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
+        if len(required) > 1:
+            hosts = " and ".join(sorted(name_of_node(self._view, node_id) for node_id in required))
+            return Problem(
+                cause=f"its volumes and their standbys are on {hosts}",
+                remedy="move them to one host with 'pyswarm volume move'",
+            )
+        hostname = hostname_of(self._view, lost[0])
+        # After ``compose down`` there is no group, but the next ``up`` needs a slot's volumes on one node.
+        slots = {(claim.service_name, claim.slot) for claim in lost[0].claims}
+        preferred = {
+            node_id
+            for node_id, volumes in self._placed.items()
+            if any((claim.service_name, claim.slot) in slots for volume in volumes for claim in volume.claims)
+        }
+        candidates = sorted(
+            (node for node in self._targets if node.id in (required or self._present_ids)),
+            key=lambda node: (
+                # A host that is drained on purpose says least about what is in the way.
+                node.spec.availability is not NodeAvailability.ACTIVE,
+                any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
+                node.id not in preferred,
+                node.description.hostname != hostname,
+                len(self._volumes.get(node.id, ())) + len(self._placed.get(node.id, ())),
+                node.description.hostname,
+            ),
+        )
+        refusals: list[Problem] = []
+        full: list[tuple[Node, str]] = []
+        for node in candidates:
+            if (refusal := self._refusal(node, group, lost)) is not None:
+                refusals.append(refusal)
+            elif obstacle := self.capacity.obstacle(group, node.id):
+                full.append((node, obstacle))
+            else:
+                return node
+        if full:
+            remedy = "make room there" if required else "make room, or add a host with 'pyswarm node add'"
+            return full[0][0] if may_wait else Problem(cause=full[0][1], remedy=remedy)
+        if refusals:
+            return refusals[0]
+        if required:
+            return Problem(
+                cause=f"its group's other data is on {name_of_node(self._view, min(required))}",
+                remedy="choose that node",
+            )
+        return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
+
+    def take(self, group: Group, lost: Sequence[Volume], node: Node) -> None:
+        """Counts a group on its new node."""
+        self.capacity.take(group, node.id)
+        self._placed.setdefault(node.id, []).extend(lost)
+
+    def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> Problem | None:
+        hostname = node.description.hostname
+        if node.spec.availability is not NodeAvailability.ACTIVE:
+            return Problem(
+                cause=f"{hostname} takes no new tasks",
+                remedy=f"run 'pyswarm node update --availability active {hostname}'",
+            )
+        waiting = [volume for volume in lost if self._replacing(volume) is None]
+        try:
+            require_upgraded(node)
+            require_paths(self._view, node, (volume.spec.name for volume in waiting))
+            require_open(group, node)
+        except FailedPrecondition as exc:
+            cause, _, remedy = str(exc).partition(": ")
+            return Problem(cause=cause, remedy=remedy)
+        for volume in waiting:
+            if is_path(volume.spec.name):
+                if (problem := self._path_refusal(node, volume)) is not None:
+                    return problem
+                continue
+            if any(copy.node_id == node.id for copy in volume.outdated):
+                name = volume.spec.name
+                return Problem(
+                    cause=f"{hostname} still has outdated data in volume {name}",
+                    remedy=f"wait until that is renamed to {name}-unsent, or add a node",
+                )
+            if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node(volume):
+                cause = f"{hostname} has a standby of volume {volume.spec.name} that cannot be used"
+                return Problem(cause=cause, remedy="add a node")
+            if self._is_taken(node, volume) or self._has_stray(node, volume):
+                return self._name_in_use(node, volume.spec.name)
+            if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
+                return Problem(cause=cause, remedy="remove its mount")
+        return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
+
+    def _path_refusal(self, node: Node, volume: Volume) -> Problem | None:
+        path = volume.spec.name
+        if self._is_taken(node, volume):
+            ref = on_host(node.description.hostname, path)
+            return Problem(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
+        if (info := self._path_infos.get(volume_id(node.id, path))) is None:
+            return None
+        size_bytes = next((copy.backup.snapshot.size_bytes for copy in self.copies(volume) if copy.backup), 0)
+        refused = why_refused(self._view, node, path, info, size_bytes)
+        return None if refused is None else Problem(cause=refused[0], remedy=refused[1])
+
+    def _is_taken(self, node: Node, volume: Volume) -> bool:
+        if any(other.spec.name == volume.spec.name for other in self._placed.get(node.id, ())):
+            return True
+        other = self._view.volumes.get(volume_id(node.id, volume.spec.name))
+        if other is None or other.restore is RestoreState.FAILED:
+            return False
+        return volume.replication.newer_node_id != node.id or any(c.service_id and c.slot for c in other.claims)
+
+    def _has_stray(self, node: Node, volume: Volume) -> bool:
+        """A later epoch is the volume itself, and a restore renames data that was given up."""
+        name = volume.spec.name
+        if volume_id(node.id, name) not in self._stray_ids or volume.replication.newer_node_id == node.id:
+            return False
+        is_restored = not volume.settings.is_cache and self._standby_node(volume) != node.id
+        return not (is_restored and given_up_on(self._view, node.id, name))
+
+    def _name_in_use(self, node: Node, name: str) -> Problem:
+        """No recovery overwrites or deletes a volume, whatever it has."""
+        hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
+        is_placed = any(each.spec.name == name for each in self._placed.get(node.id, ()))
+        if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
+            return Problem(cause=f"{hostname} has a volume {name} already", remedy="add a node")
+        ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
+        return Problem(
+            cause=f"{hostname} has an unused volume {name} already",
+            remedy=f"save that with 'pyswarm volume backup {ref}' and remove it with 'pyswarm volume rm {ref}'",
+        )
+
+    def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> Problem | None:
+        """Only volumes with a size are counted. A standby has its space already."""
+        space, hostname = node.description.volume_space, node.description.hostname
+        new = Counter[str]()
+        for volume in (*lost, *self._placed.get(node.id, ())):
+            if volume.settings.size_bytes and volume.replication.any_standby_id != node.id:
+                new[volume.settings.file_system] += volume.settings.size_bytes
+        if space is None or not new:
+            return None
+        for file_system in sorted(new.keys() - set(space.file_systems)):
+            return Problem(
+                cause=f"{hostname} cannot make {file_system} volumes",
+                remedy=f"install {FILE_SYSTEM_PACKAGES[file_system]} there",
+            )
+        if new.total() > space.free_bytes:
+            return Problem(
+                cause=f"{hostname} has too little disk space for its volumes",
+                remedy="free some, or add a host with 'pyswarm node add'",
+            )
+        return None
+
+
+def _target_of(path: str, group: Group) -> str:
+    """Where one of the group's services mounts the path; empty if none does."""
+    specs = (service.spec.task_template.container_spec for service in group.services.values())
+    return next((mount.target for spec in specs for mount in spec.mounts if source_of(mount) == path), "")
+
+
+def _cache_label(name: str, group: Group) -> str:
+    return path_label(_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
+
+
+def _loss_s(copy: Copy, seen_at: datetime) -> int:
+    return max(round((seen_at - copy.at).total_seconds()), 0)

@@ -1,0 +1,365 @@
+"""Plans the loss of a host: what continues by itself, what continues from a copy, and what cannot. Pure.
+
+It goes in the order of a real loss. The scheduler first places the tasks without data, and a failover then gives
+the groups what is left. Each host is planned by itself, as if no other one were lost after it.
+"""
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.host_paths import may_hold_data
+from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
+from pyswarm.common.nodes.engine_support import needs_of, refusal
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Node, Service, Task, TaskState
+from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan
+from pyswarm.common.types.hosts import PathInfo
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
+from pyswarm.manager.resources.volume_records.paths import inclusion
+from pyswarm.manager.resources.volume_records.sidecars import owner_name
+from pyswarm.manager.resources.volume_records.stranded import down_since, is_gone
+from pyswarm.manager.tasks.images.holders import holders, is_local
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
+from pyswarm.manager.volume_data.backupstores.choice import stores_of
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
+
+
+class Facts(NamedTuple):
+    """What the store does not have. Whatever is not mentioned is taken to be in order."""
+
+    #: By a node's id, the sources of bind mounts and the devices that it lacks.
+    missing_paths: Mapping[str, frozenset[str]] = {}
+    #: By a domain that resolves to one host only, the id of that node.
+    domain_hosts: Mapping[str, str] = {}
+    #: The managers that the leader does not reach.
+    unreachable: frozenset[str] = frozenset()
+    #: Whether a manager has an earlier release.
+    needs_upgrade: bool = False
+    #: The keys of the images that an S3 store was seen to have.
+    stored_images: frozenset[str] = frozenset()
+    #: The ids of the volumes that nodes have, but not for the swarm.
+    stray_ids: frozenset[str] = frozenset()
+    #: What nodes have at the paths that are recorded anywhere, by the id that a record would have there.
+    path_infos: Mapping[str, PathInfo] = {}
+
+
+def bind_sources(service: Service) -> list[str]:
+    """The sources of bind mounts that a host needs for the service's tasks."""
+    return [
+        m.source for m in unrecorded_binds(service) if not (m.bind_options and m.bind_options.create_mountpoint)
+    ]
+
+
+def devices(service: Service) -> list[str]:
+    """The devices without which an engine does not start the service's tasks."""
+    options = service.spec.task_template.pyswarm
+    rates = (
+        *options.device_read_bps,
+        *options.device_write_bps,
+        *options.device_read_iops,
+        *options.device_write_iops,
+    )
+    # A privileged container has all devices, and the engine skips those that keep their path.
+    mapped = (d for d in options.devices if not options.privileged or d.path_in_container != d.path_on_host)
+    return [*(device.path_on_host for device in mapped), *(rate.path for rate in rates)]
+
+
+class LossPlanner:
+    """Plans for any number of hosts from one state of the swarm, which must not change meanwhile."""
+
+    def __init__(
+        self,
+        view: View,
+        now: datetime,
+        facts: Facts = Facts(),  # noqa: B008 - immutable
+        *,
+        is_consistent: bool = False,
+    ) -> None:
+        self._view = view
+        self._now = now
+        self._facts = facts
+        self._nodes = {node.id: node for node in view.nodes.values()}
+        self._planner = GroupPlanner(
+            view,
+            list(self._nodes.values()),
+            facts.stray_ids,
+            self._unfit_for_group,
+            is_consistent=is_consistent,
+            path_infos=facts.path_infos,
+        )
+        self._lost_id = ""
+        self._holders = holders(self._nodes.values())
+        self._has_store = bool(stores_of(view).stores)
+        #: By the stack and name of a service. Users who are limited to a stack must not learn of others.
+        self._dependents: dict[tuple[str, str], list[str]] = {}
+        for service in view.services.values():
+            for dependency in service.spec.pyswarm.depends_on if service.stopped is None else ():
+                if dependency.condition != "completed":
+                    key = (service.spec.labels.get(STACK_LABEL, ""), dependency.service)
+                    self._dependents.setdefault(key, []).append(service.spec.name)
+
+    def plan(self, node_id: str) -> HostLossPlan:
+        """The plan for a node of the swarm, or for one that was removed while it had volumes."""
+        self._lost_id, node = node_id, self._nodes.get(node_id)
+        quorum = self._quorum()
+        with self._planner.without(node_id):
+            groups = list(filter(self._moves, self._planner.groups_on(node_id)))
+            stateless = self._stateless({slot for group in groups for slot in group.slots})
+            # A group with a standby has one node to go to, so others must not take its room.
+            groups.sort(key=lambda group: not any(v.replication.any_standby_id for v in group.volumes))
+            planned = [self._planner.plan(group, self._seen_at(node, group)) for group in groups]
+        services = {each.service_id: each for each in (*stateless, *self._stateful(groups, planned))}
+        if quorum is not None:
+            services = {key: self._without_quorum(each, quorum) for key, each in services.items()}
+        outcomes = {each.name: each.outcome for each in services.values()}
+        noted = (replace(each, notes=tuple(self._notes(each, outcomes))) for each in services.values())
+        removed = (v.removed_node for group in groups for v in group.volumes if v.node_id == node_id)
+        return HostLossPlan(
+            node_id=node_id,
+            hostname=next((each.hostname for each in removed if each), name_of_node(self._view, node_id)),
+            is_down=is_gone(self._view, node_id),
+            quorum=quorum,
+            services=tuple(sorted(noted, key=lambda each: each.name)),
+            groups=tuple(planned),
+            domains=tuple(sorted(name for name, host in self._facts.domain_hosts.items() if host == node_id)),
+            needs_upgrade=self._facts.needs_upgrade,
+        )
+
+    def _moves(self, group: Group) -> bool:
+        """Global services and those that are placed freely do not take their data along."""
+        return bool(group.slots) or not any(list(left_behind(self._view, each)) for each in group.volumes)
+
+    def _seen_at(self, node: Node | None, group: Group) -> datetime:
+        if node is not None:
+            return down_since(self._view, node) if node.status.is_away else self._now
+        removed = group.volumes[0].removed_node
+        return removed.last_seen_at if removed is not None else self._now
+
+    def _quorum(self) -> Problem | None:
+        managers = {node.id: node for node in self._view.nodes.managers()}
+        away = {each for each in managers if each in self._facts.unreachable or is_gone(self._view, each)}
+        left = len(managers.keys() - away - {self._lost_id})
+        if self._lost_id not in managers.keys() - away or left > len(managers) // 2:
+            return None
+        cause = (
+            "it is the only manager"
+            if len(managers) == 1
+            else f"{left} of {len(managers)} managers are no majority"
+        )
+        if away:
+            return Problem(
+                cause=cause,
+                remedy=f"bring back {abridged(sorted(name_of_node(self._view, each) for each in away))}",
+            )
+        needed = 3 - len(managers)
+        workers = sorted(
+            n.description.hostname for n in self._nodes.values() if n.id not in managers and not n.status.is_away
+        )
+        if len(workers) < needed:
+            return Problem(
+                cause=cause, remedy="three managers survive the loss of one: add hosts with 'pyswarm node add'"
+            )
+        return Problem(cause=cause, remedy=f"run 'pyswarm node promote {' '.join(workers[:needed])}'")
+
+    def _without_quorum(self, plan: ServicePlan, quorum: Problem) -> ServicePlan:
+        """Tasks on other hosts go on without managers, but none is replaced."""
+        if plan.outcome is Outcome.BLOCKED:
+            return plan
+        goes_on = plan.outcome is Outcome.CONTINUES and not plan.volumes and self._elsewhere(plan.service_id)
+        problem = Problem(cause="the swarm would have no quorum", remedy=quorum.remedy)
+        return replace(plan, outcome=plan.outcome if goes_on else Outcome.BLOCKED, hostnames=(), problem=problem)
+
+    def _elsewhere(self, service_id: str) -> list[str]:
+        """The other hosts on which the service runs."""
+        tasks = (task for task in self._view.tasks.by_service(service_id) if task.is_serving)
+        return [task.node_id for task in tasks if self._remains(task.node_id)]
+
+    def _remains(self, node_id: str) -> bool:
+        return node_id != self._lost_id and not is_gone(self._view, node_id)
+
+    def _stateless(self, with_data: set[tuple[str, int]]) -> list[ServicePlan]:
+        """The services whose tasks leave the host without data."""
+        slots = {
+            (task.service_id, task.slot)
+            for task in self._view.tasks.by_node(self._lost_id)
+            if task.service_id in self._view.services
+            and (not task.status.state.ended or task.status.state is TaskState.ORPHANED)
+        }
+        placements: dict[str, list[TaskPlacement]] = {}
+        waiting: list[Task] = []
+        for service_id, slot in sorted(slots - with_data):
+            service = self._view.services.find(service_id)
+            wanted = self._wanted(service_id, slot)
+            if service.spec.mode.is_global:
+                if service.stopped is None and not service.spec.mode.is_job:
+                    placements[service_id] = []
+            elif moved := next((task for task in wanted if task.node_id and self._remains(task.node_id)), None):
+                if not moved.is_serving:
+                    placements.setdefault(service_id, []).append(TaskPlacement(moved, moved.node_id))
+            elif wanted and not self._planner.lost_of(self._planner.groups.of_slot(Slot(service_id, slot))):
+                waiting.append(next_task(service, slot))
+        for placement in self._planner.capacity.schedule(waiting, self._planner.groups, self._now.timestamp()):
+            placements.setdefault(placement.task.service_id, []).append(placement)
+        return [self._moved(self._view.services.find(key), each) for key, each in placements.items()]
+
+    def _wanted(self, service_id: str, slot: int) -> list[Task]:
+        """A lost task is replaced whatever the restart policy says, but one that has ended for good is not."""
+        tasks = self._view.tasks.by_slot(service_id, slot)
+        return [task for task in tasks if task.is_wanted and task.status.state is not TaskState.COMPLETE]
+
+    def _moved(self, service: Service, placements: Sequence[TaskPlacement]) -> ServicePlan:
+        targets = [self._target(service, placement) for placement in placements]
+        node_ids = [each for each in targets if isinstance(each, str)]
+        problem = next((each for each in targets if isinstance(each, Problem)), None)
+        hosts = node_ids or (
+            self._tried_on(service) if service.spec.mode.is_global else self._elsewhere(service.id)
+        )
+        if not hosts and problem is None:
+            problem = self._nowhere(service)
+        return ServicePlan(
+            service_id=service.id,
+            name=service.spec.name,
+            outcome=Outcome.CONTINUES if hosts else Outcome.BLOCKED,
+            hostnames=tuple(sorted({name_of_node(self._view, node_id) for node_id in hosts})),
+            problem=problem,
+        )
+
+    def _tried_on(self, service: Service) -> list[str]:
+        """The other hosts that have taken a task. It may fail there for as long as its database is down."""
+        tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
+        return [t.node_id for t in tasks if self._remains(t.node_id) and (t.is_placed or not t.status.err)]
+
+    def _nowhere(self, service: Service) -> Problem:
+        tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
+        if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
+            restart = shlex.join(("pyswarm", "service", "update", "--force", service.spec.name))
+            return Problem(cause="its tasks on other hosts have ended", remedy=f"start them with {restart!r}")
+        return self._no_host(service, "it runs on no other host")
+
+    def _target(self, service: Service, placement: TaskPlacement) -> str | Problem:
+        if not placement.node_id:
+            return self._no_host(service, placement.err)
+        if (problem := self._unfit(service, placement.node_id)) is None:
+            return placement.node_id
+        # A task that keeps failing on a node is tried on the others, if it is restarted at all.
+        others = self._nodes if service.spec.task_template.restart_policy.condition != "none" else ()
+        able = (each for each in others if self._unfit(service, each) is None)
+        return next((each for each in able if self._planner.capacity.fits(placement.task, each)), problem)
+
+    def _no_host(self, service: Service, cause: str) -> Problem:
+        others = [node for node in self._nodes.values() if self._remains(node.id)]
+        if not others:
+            return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
+        fitness = Fitness(service, self._nodes)
+        if fitting := list(filter(fitness.matches, others)):
+            needs = needs_of(service.spec.task_template)
+            if all(reasons := [refusal(needs, node.description) for node in fitting]):
+                return Problem(cause=cause, remedy=f"on {fitting[0].description.hostname}: {reasons[0]}")
+            return Problem(cause=cause, remedy="make room on another host, or add one with 'pyswarm node add'")
+        if any(map(fitness.meets_constraints, others)):
+            remedy = "add a host of the same CPU architecture with 'pyswarm node add'"
+            return Problem(cause="no other host has the platform of its image", remedy=remedy)
+        if HOST_LABEL in service.spec.labels:
+            paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
+            cause = f"'pyswarm compose up' keeps it on this host for {paths}"
+            return Problem(cause=cause, remedy=inclusion(service) or "use a named volume instead")
+        return Problem(cause="no other host meets its constraints", remedy="change them, or label another host")
+
+    def _unfit(self, service: Service, node_id: str) -> Problem | None:
+        """Why a task would fail on a node that the scheduler accepts."""
+        if self._loses_image(service) and not self._is_stored(service):
+            image = service.spec.image
+            remedy = f"run {shlex.join(('pyswarm', 'image', 'push', image))!r}"
+            if is_gone(self._view, self._lost_id):
+                remedy = "build it again, as 'pyswarm compose up' does"
+            return Problem(cause=f"no registry and no other host has its image {image}", remedy=remedy)
+        missing = self._facts.missing_paths.get(node_id, ())
+        for path in (path for path in bind_sources(service) if path in missing):
+            cause = f"{name_of_node(self._view, node_id)} lacks {path}"
+            return Problem(
+                cause=cause, remedy=f"create it there, or {inclusion(service, path) or 'use a named volume'}"
+            )
+        for path in (path for path in devices(service) if path in missing):
+            cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"
+            return Problem(cause=cause, remedy="attach it there, or remove it from the service")
+        return None
+
+    def _is_stored(self, service: Service) -> bool:
+        """Only what was seen is promised. After a loss a store is tried anyway, as the leader may be new."""
+        is_seen = service.spec.pyswarm.image_key in self._facts.stored_images
+        return self._has_store and (is_seen or is_gone(self._view, self._lost_id))
+
+    def _loses_image(self, service: Service) -> bool:
+        """Any one host that has an image passes it on. One that no node has reported yet is no obstacle."""
+        found = self._holders.get(service.spec.pyswarm.image_key) if is_local(service.spec) else None
+        return found is not None and not any(map(self._remains, found))
+
+    def _unfit_for_group(self, group: Group, node: Node) -> Problem | None:
+        services = (service for service in group.services.values() if not self._is_idle(group, service))
+        return next(filter(None, (self._unfit(service, node.id) for service in services)), None)
+
+    def _is_idle(self, group: Group, service: Service) -> bool:
+        return not any(self._wanted(*slot) for slot in group.slots if slot.service_id == service.id)
+
+    def _stateful(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
+        """The services of the groups. One with a volume for each slot is in several."""
+        parts: dict[str, list[tuple[Group, GroupPlan]]] = {}
+        for group, plan in zip(groups, planned, strict=True):
+            claimed = {claim.service_id for volume in group.volumes for claim in volume.claims}
+            for service_id, service in group.services.items():
+                # A sidecar is in the group of each of its owner's slots, also if it has fewer replicas.
+                if service_id in claimed or not (owner_name(service.spec) and self._is_idle(group, service)):
+                    parts.setdefault(service_id, []).append((group, plan))
+        for service_id, own in parts.items():
+            service = self._view.services.find(service_id)
+            problem = next((plan.problem for _, plan in own if plan.problem is not None), None)
+            outcome = Outcome.CONTINUES if all(plan.is_automatic for _, plan in own) else Outcome.FAILOVER
+            yield ServicePlan(
+                service_id=service_id,
+                name=service.spec.name,
+                outcome=outcome if problem is None else Outcome.BLOCKED,
+                hostnames=tuple(sorted({plan.hostname for _, plan in own} - {""})),
+                volumes=tuple(volume.name for _, plan in own for volume in plan.volumes),
+                is_idle=all(self._is_idle(group, service) for group, _ in own),
+                problem=problem,
+            )
+
+    def _notes(self, plan: ServicePlan, outcomes: Mapping[str, Outcome]) -> Iterator[str]:
+        service = self._view.services.find(plan.service_id)
+        template = service.spec.task_template
+        if plan.outcome is Outcome.BLOCKED:
+            if dependents := self._dependents.get((service.spec.labels.get(STACK_LABEL, ""), plan.name)):
+                yield f"it is needed by {abridged(sorted(dependents))}"
+            return
+        if self._loses_image(service) and not service.spec.mode.is_global:
+            yield "its image has to come from a backup store"
+        if plan.outcome is Outcome.CONTINUES and not service.spec.mode.is_global and not plan.volumes:
+            if names := [volume.name for volume in named_volumes(next_task(service, 1))]:
+                yield f"the data of {abridged(names)} stays behind"
+            if service.spec.mode.is_job:
+                yield "its unfinished tasks start again"
+            awaited = [
+                d.service for d in service.spec.pyswarm.depends_on if outcomes.get(d.service) is Outcome.FAILOVER
+            ]
+            if awaited and (template.restart_policy.condition == "none" or template.restart_policy.max_attempts):
+                yield f"it starts before {abridged(awaited)} is back, and its restart policy may give up meanwhile"
+        if not service.spec.mode.is_global:
+            if written := [
+                m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)
+            ]:
+                yield f"the files in {abridged(written)} stay behind"
+            if ports := [
+                str(p.published_port)
+                for p in service.endpoint.ports
+                if p.publish_mode == "host" and p.published_port
+            ]:
+                yield f"port {abridged(ports)} is then on another host's address"

@@ -1,0 +1,258 @@
+"""Puts the plan for the loss of a host into words, so that all commands give the same advice. Pure."""
+
+import math
+import shlex
+from collections.abc import Iterable, Sequence
+from datetime import timedelta
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.text import abridged
+from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan, VolumePlan
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.volume_data.recovery.node_failover import token_of
+
+_MAX_NAMED = 5
+_OTHER_STACK = Problem(cause="it shares a volume with another stack", remedy="ask an admin")
+
+
+class Advice(NamedTuple):
+    """What to do if a host that is down is gone for good. Without ``commands``, no copy can replace its data."""
+
+    text: str
+    commands: tuple[str, ...]
+
+    @property
+    def sentence(self) -> str:
+        """With the commands, and without a full stop."""
+        if not self.commands:
+            return f"Without it, {self.text}"
+        return f"Only if it is gone for good, {self.text}: run {', '.join(map(repr, self.commands))}"
+
+
+def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
+    """The plan without the services, volumes and domains that ``view`` does not have."""
+    groups, shared = [], set[str]()
+    for group in plan.groups:
+        own = tuple(each for each in group.service_ids if each in view.services)
+        volumes = tuple(each for each in group.volumes if each.volume_id in view.volumes)
+        if group.problem is not None and (own, volumes) != (group.service_ids, group.volumes):
+            group = replace(group, problem=_OTHER_STACK)
+            shared.update(own)
+        if own or volumes:
+            groups.append(replace(group, service_ids=own, volumes=volumes))
+    names = {volume.name for group in groups for volume in group.volumes}
+    services = (
+        replace(
+            each,
+            volumes=tuple(name for name in each.volumes if name in names),
+            problem=_OTHER_STACK if each.service_id in shared else each.problem,
+        )
+        for each in plan.services
+        if each.service_id in view.services
+    )
+    served = {d.name for each in view.services.values() for d in each.endpoint.domains} if plan.domains else ()
+    domains = tuple(name for name in plan.domains if name in served)
+    return replace(plan, services=tuple(services), groups=tuple(groups), domains=domains)
+
+
+def described(view: View, plan: HostLossPlan) -> HostLossPlan:
+    """The plan with its ``summary`` and ``token``, and the ``text`` of each service."""
+    services = tuple(replace(each, text=_service_text(plan, each)) for each in plan.services)
+    return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))
+
+
+def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
+    problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
+    if service.outcome is Outcome.FAILOVER:
+        volumes = [
+            each for group in plan.groups if service.service_id in group.service_ids for each in group.volumes
+        ]
+        text = f"{'is stopped; its data moves to' if service.is_idle else 'continues on'} {hosts}"
+        if copied := [volume for volume in volumes if not volume.is_cache]:
+            sources = " and ".join(f"a {each}" for each in sorted({volume.source for volume in copied}))
+            losses = abridged([_loss(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
+            text += f" from {sources}, {f'and loses up to {losses}' if losses else 'with every write'}"
+        if caches := _caches(volumes):
+            text += f"{';' if copied else ', and'} starts with an empty {caches}"
+    elif problem is None and service.volumes:
+        what = "is stopped; its data moves to" if service.is_idle else "continues on"
+        text = f"{what} {hosts} by itself, with every write"
+    elif problem is None:
+        text = f"continues on {hosts} by itself"
+    else:
+        what = "cannot continue" if service.outcome is Outcome.BLOCKED else "continues with fewer tasks"
+        text = f"{what}: {_explained(problem)}"
+    groups = [group for group in plan.groups if service.service_id in group.service_ids]
+    return "; ".join((text, *_moments(groups), *_newer_copies(groups), *service.notes))
+
+
+def _caches(volumes: Iterable[VolumePlan]) -> str:
+    return abridged([volume.name for volume in volumes if volume.is_cache], _MAX_NAMED)
+
+
+def _moments(groups: Iterable[GroupPlan]) -> list[str]:
+    """Says where copies do not fit together, and what the alternative loses."""
+    volumes = [each for group in groups if group.problem is None for each in group.volumes]
+    if not (mixed := abridged([each.name for each in volumes if each.is_mixed], _MAX_NAMED)):
+        return []
+    text = f"the copies of {mixed} are of different moments, from which a database may not start"
+    others = [
+        replace(v, loss_s=v.consistent_loss_s, is_in_doubt=False)
+        for v in volumes
+        if v.consistent_loss_s is not None
+    ]
+    if (oldest := max(others, key=lambda each: each.loss_s, default=None)) is None:
+        return [text]
+    return [text, f"with --consistent a failover uses copies of one moment, and loses up to {_loss(oldest)}"]
+
+
+def _mixed(plans: Sequence[HostLossPlan]) -> str:
+    """A further sentence for a summary."""
+    text = "; ".join(_moments(group for plan in plans for group in plan.groups))
+    return f" {text[0].upper()}{text[1:]}." if text else ""
+
+
+def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
+    """Waiting for these hosts would lose less."""
+    volumes = [each for group in groups if group.problem is None for each in group.volumes if each.newer_hostname]
+    return [f"{each.newer_hostname} is down with a newer copy of {each.name}" for each in volumes[:_MAX_NAMED]]
+
+
+def _explained(problem: Problem) -> str:
+    return "; ".join(filter(None, (problem.cause, problem.remedy)))
+
+
+def _loss(volume: VolumePlan) -> str:
+    """Rounded up, as it is a promise."""
+    unit, unit_s = next(
+        (unit, unit_s)
+        for unit, unit_s, below in (
+            ("second", 1, 120),
+            ("minute", 60, 120),
+            ("hour", 3600, 48),
+            ("day", 86400, math.inf),
+        )
+        if volume.loss_s < below * unit_s
+    )
+    number = max(math.ceil(volume.loss_s / unit_s), 1)
+    doubt = " (more if its standby's disk had failed)" if volume.is_in_doubt else ""
+    return f"{number} {unit}{'s' * (number > 1)} of {volume.name}{doubt}"
+
+
+def _if_cut_off(volume: VolumePlan) -> str:
+    """The loss is counted until the last heartbeat, but the host's tasks may have run on."""
+    if volume.copied_at is None:
+        return ""
+    seen_at = volume.copied_at + timedelta(seconds=volume.loss_s)
+    return f", and all written since {seen_at:%Y-%m-%d %H:%M} UTC if the host is only cut off"
+
+
+def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
+    """The volume that loses most, among the groups that continue."""
+    volumes = (volume for group in groups if group.problem is None for volume in group.volumes)
+    older = (each for each in volumes if not (each.is_current or each.is_cache))
+    return max(older, key=lambda each: each.loss_s, default=None)
+
+
+def _with_data(plans: Sequence[HostLossPlan]) -> str:
+    oldest = oldest_copy(group for plan in plans for group in plan.groups)
+    return f", and with it up to {_loss(oldest)}" if oldest is not None else ""
+
+
+def _at_stake(plans: Sequence[HostLossPlan]) -> str:
+    quorum = ["the managers' quorum"] if any(plan.quorum for plan in plans) else []
+    names = sorted({each.name for plan in plans for each in plan.blocked})
+    domains = sorted(name for plan in plans for name in plan.domains)
+    return abridged([*quorum, *names, *domains], 2 * _MAX_NAMED)
+
+
+def _shortfall(plan: HostLossPlan) -> str:
+    """What a failover would leave undone, although every service continues."""
+    fewer = [each.name for each in plan.services if each.problem is not None]
+    unused = [volume.name for group in plan.groups if group.problem is not None for volume in group.volumes]
+    parts = [f"{abridged(fewer, _MAX_NAMED)} would have fewer tasks"] if fewer else []
+    parts += [f"volume {abridged(unused, _MAX_NAMED)} would stay behind"] if unused else []
+    return f", but {' and '.join(parts)}" if parts else ""
+
+
+def _host_summary(view: View, plan: HostLossPlan) -> str:
+    if plan.is_down:
+        advice = advice_for(view, plan)
+        rest = advice.sentence if advice is not None else "No service waits for it"
+        return f"{plan.hostname} is down. {rest}."
+    if plan.is_survivable:
+        return f"Can lose {plan.hostname}{_with_data([plan])}{_shortfall(plan)}.{_mixed([plan])}"
+    return f"Cannot lose {plan.hostname}: {_at_stake([plan])} would not continue."
+
+
+def _waiting(plans: Sequence[HostLossPlan]) -> str:
+    """Names the services whose data is on hosts that are down. The next host may have its last copy."""
+    down = (each for plan in plans if plan.is_down for each in plan.services if not each.is_idle)
+    names = sorted({each.name for each in down if each.volumes and each.outcome is not Outcome.CONTINUES})
+    return f"Data of {abridged(names, _MAX_NAMED)} is on a host that is down: recover that first." if names else ""
+
+
+def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
+    """One line about the loss of any one of the hosts that are up; empty without any."""
+    up = [plan for plan in plans if not plan.is_down]
+    fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
+    if not fatal:
+        host = "host" if len(up) == len(plans) else "more host"
+        return _waiting(plans) or (f"Can lose any one {host}{_with_data(up)}.{_mixed(up)}" if up else "")
+    hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
+    is_unique = sum(plan.hostname == fatal[0].hostname for plan in plans) == 1
+    dry_run = _command("node", "failover", "--dry-run", fatal[0].hostname if is_unique else fatal[0].node_id)
+    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See '{dry_run}'.{_mixed(up)}"
+
+
+def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
+    """The advice for a host that is down; None if nothing waits for it."""
+    is_unique = [node.id for node in view.nodes.named(plan.hostname)] == [plan.node_id]
+    ref = plan.hostname if is_unique else plan.node_id
+    rest = (
+        [f"{abridged([each.name for each in plan.blocked], _MAX_NAMED)} cannot continue"] if plan.blocked else []
+    )
+    rest += [f"{abridged(plan.domains, _MAX_NAMED)} has to resolve to another host"] if plan.domains else []
+    rest += _moments(plan.groups) + _newer_copies(plan.groups)
+    aside = f" ({'; '.join(rest)})" if rest else ""
+    if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
+        names = [each.name for each in plan.services if each.outcome is Outcome.FAILOVER]
+        volumes = [volume for group in movable for volume in group.volumes]
+        text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
+        if caches := _caches(volumes):
+            text += f" with an empty {caches}"
+        if sources := " and ".join(f"{each}s" for each in sorted({v.source for v in volumes if not v.is_cache})):
+            oldest = oldest_copy(movable)
+            lost = f"up to {_loss(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
+            text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
+        commands = _before_upgrade(ref, movable) if plan.needs_upgrade else (_command("node", "failover", ref),)
+        return Advice(text + aside, commands)
+    if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
+        dry_run = _command("node", "failover", "--dry-run", ref)
+        return Advice(f"see what keeps its copies from being used{aside}", (dry_run,))
+    return Advice("; ".join(rest), ()) if rest else None
+
+
+def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
+    """The advice for a service that waits for the host; empty if it does not."""
+    own = next((each for each in plan.services if each.service_id == service_id), None)
+    if not plan.is_down or own is None or own.outcome is Outcome.CONTINUES:
+        return ""
+    start = f"{plan.hostname} is down: bring it back."
+    if own.problem is not None:
+        return f"{start} Without it, the service cannot continue: {_explained(own.problem)}"
+    advice = advice_for(view, plan)
+    return f"{start} {advice.sentence}" if advice is not None else ""
+
+
+def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
+    """The commands of release 0.3. A recovery is refused while a standby is left."""
+    standbys = [group.volumes[0] for group in groups if all(each.source == "standby" for each in group.volumes)]
+    failovers = tuple(_command("volume", "failover", f"{ref}/{each.name}") for each in standbys[:_MAX_NAMED])
+    return failovers or (_command("backup", "recover", ref),)
+
+
+def _command(*argv: str) -> str:
+    return shlex.join(("pyswarm", *argv))

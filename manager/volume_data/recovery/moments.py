@@ -1,0 +1,118 @@
+"""Chooses the copies from which the volumes that one task writes continue together. Pure.
+
+A database does not start from a data directory and a log of different moments. So such volumes continue from their
+newest common backup set, or from standbys that were copied together. But a set must not discard a newer standby
+unless the user asks for that.
+"""
+
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from datetime import datetime
+from functools import cached_property
+from typing import NamedTuple
+
+from pyswarm.common.types import Volume
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import Copy
+from pyswarm.manager.resources.volume_records.writers import joined, writers_of
+from pyswarm.manager.volume_data.backups import sets
+
+#: By the volumes' IDs.
+Copies = dict[str, Copy]
+
+
+class Choice(NamedTuple):
+    """``consistent`` has the copies of one moment that were passed over for a newer standby."""
+
+    copies: Copies
+    consistent: Copies
+
+
+def is_one_moment(copies: Collection[Copy]) -> bool:
+    """Whether copies of different volumes show the same moment."""
+    if backups := [copy.backup for copy in copies if copy.backup is not None]:
+        return len(copies) == 1 or (len(backups) == len(copies) and sets.is_one_set(backups))
+    return len({copy.at for copy in copies}) <= 1
+
+
+class CopyChooser:
+    """``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``,
+    copies of one moment go before newer standbys."""
+
+    def __init__(self, view: View, readable: Callable[[Volume], list[Copy]], *, is_consistent: bool) -> None:
+        self._view = view
+        self._readable = readable
+        self._is_consistent = is_consistent
+        self._choices: dict[str, Choice] = {}
+
+    def forget(self) -> None:
+        """For when other copies are readable."""
+        self._choices = {}
+
+    def copies(self, volume: Volume) -> list[Copy]:
+        """The copy from which the volume continues, and then the older ones."""
+        copies, chosen = self._readable(volume), self._choice(volume).copies.get(volume.id)
+        return copies if chosen is None else copies[copies.index(chosen) :]
+
+    def consistent_copy(self, volume: Volume) -> Copy | None:
+        """The copy that ``is_consistent`` would choose, if that made a difference for the volume's task."""
+        return self._choice(volume).consistent.get(volume.id)
+
+    def is_mixed(self, volume: Volume, used: Mapping[str, Copy]) -> bool:
+        """Whether a task writes it together with a volume that continues from another moment. ``used`` has the
+        copies that a plan takes in place of the chosen ones."""
+        beside = (each for each in self._together[volume.id] if each.node_id == volume.node_id)
+        found = {each.id: used.get(each.id) or next(iter(self.copies(each)), None) for each in beside}
+        return found[volume.id] is not None and not is_one_moment(list(filter(None, found.values())))
+
+    @cached_property
+    def _together(self) -> dict[str, list[Volume]]:
+        def writers(volume: Volume) -> Iterator[Hashable]:
+            return iter(()) if volume.settings.is_cache else writers_of(self._view, volume)
+
+        return {volume.id: part for part in joined(self._view.volumes.values(), writers) for volume in part}
+
+    def _choice(self, volume: Volume) -> Choice:
+        if volume.id not in self._choices:
+            together = self._together[volume.id]
+            self._choices |= dict.fromkeys((each.id for each in together), self._chosen(together))
+        return self._choices[volume.id]
+
+    def _chosen(self, together: Sequence[Volume]) -> Choice:
+        # A promoted standby may have been written to, and nothing else is accepted then.
+        if len(together) == 1 or any(volume.replication.newer_node_id for volume in together):
+            return Choice({}, {})
+        copies = {volume.id: found for volume in together if (found := self._readable(volume))}
+        if is_one_moment([found[0] for found in copies.values()]):
+            return Choice({}, {})
+        members = [each for each in together if each.id in copies and self._is_member(each, copies[each.id])]
+        moments = [*_standby_moments(copies), *_backup_sets(members, copies)]
+        best = max(moments, key=_rank, default={})
+        newer = (each for key, copy in best.items() for each in copies[key] if each.at > copy.at)
+        discards_standby = any(each.backup is None for each in newer)
+        return Choice({}, best) if discards_standby and not self._is_consistent else Choice(best, {})
+
+    def _is_member(self, volume: Volume, copies: Sequence[Copy]) -> bool:
+        """The last set of a volume that belongs to none any more must not hold the others back."""
+        return sets.can_join(self._view, volume, [copy.backup for copy in copies if copy.backup is not None])
+
+
+def _rank(moment: Copies) -> tuple[int, list[datetime]]:
+    return len(moment), sorted(copy.at for copy in moment.values())
+
+
+def _standby_moments(copies: Mapping[str, Sequence[Copy]]) -> list[Copies]:
+    """They can be promoted together only on one node."""
+    moments: dict[tuple[datetime, str], Copies] = {}
+    for volume_id, found in copies.items():
+        for copy in (copy for copy in found if copy.backup is None):
+            moments.setdefault((copy.at, copy.node_id), {})[volume_id] = copy
+    return [moment for moment in moments.values() if len(moment) > 1]
+
+
+def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[Copy]]) -> Iterator[Copies]:
+    backups = [(volume.id, copy, copy.backup) for volume in members for copy in copies[volume.id] if copy.backup]
+    # Of two copies of one backup, the first counts.
+    by_key = {sets.key_of(backup): (volume_id, copy) for volume_id, copy, backup in reversed(backups)}
+    for keys in {frozenset(backup.backup_set.items()) for _, _, backup in backups}:
+        if len(moment := dict(by_key[key] for key in keys if key in by_key)) > 1:
+            yield moment

@@ -1,0 +1,250 @@
+"""Carries out the confirmed plan for a lost node. Its parts are restores and failovers of volumes. Pure.
+
+Groups do not wait for each other. Within one, the backups are restored first, one after the other. Then the caches
+start empty, and the standbys are promoted together. A part that has completed stays so, and a repetition does
+the rest.
+"""
+
+import hashlib
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Task
+from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, VolumePlan
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
+from pyswarm.manager.consensus.state.taskhistory import given_up
+from pyswarm.manager.resources.volume_records.mounts import named_volumes, volume_id
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.backups import records, restore
+from pyswarm.manager.volume_data.operations import failover, steps
+from pyswarm.manager.volume_data.operations.path_targets import making_room
+from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
+from pyswarm.manager.volume_data.recovery.caches import start_empty
+
+KIND = "node-failover"
+_STEP = "continuing on other nodes"
+#: More would only share the disks and links, and keep every service down for longer.
+MAX_RESTORES = 4
+_MAX_NAMED = 5
+
+
+class _Group(msgspec.Struct, frozen=True, kw_only=True):
+    plan: GroupPlan
+    #: The id of the operation that was begun last for it.
+    part_id: str = ""
+
+
+class _State(msgspec.Struct, frozen=True, kw_only=True):
+    node_id: str
+    #: Those that have neither moved nor failed yet.
+    groups: tuple[_Group, ...]
+    #: The services that continue without any data of the node.
+    stateless_ids: tuple[str, ...]
+    #: What does not continue, and why.
+    errors: tuple[str, ...]
+
+
+def token_of(plan: HostLossPlan) -> str:
+    """Stands for what a user confirms: which copy replaces each volume, and where. The volumes of a node that is
+    down do not change, so the copy says how much is lost."""
+    moves = sorted(
+        (volume.volume_id, volume.source, volume.backup_id, group.node_id, volume.is_current)
+        for group in plan.groups
+        for volume in group.volumes
+        if group.problem is None
+    )
+    return hashlib.sha256(msgspec.msgpack.encode((plan.node_id, plan.is_down, moves))).hexdigest()[:16]
+
+
+def running_for(view: View, node_id: str) -> Operation | None:
+    """The node's failover, if one is in progress."""
+    op = steps.running_on(view, node_id)
+    return op if op is not None and op.spec.kind == KIND and op.state is OperationState.RUNNING else None
+
+
+def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
+    """Stores the operation, or returns the one that is in progress unless the confirmed plan does more. Raises
+    FailedPrecondition if the node is up or a manager is too old, and UpdateOutOfSequence if the ``token`` is that
+    of another plan."""
+    running = running_for(tx.view, plan.node_id)
+    if running is not None and not (token == token_of(plan) and _does_more(tx.view, plan, running)):
+        return running
+    if not is_gone(tx.view, plan.node_id):
+        raise FailedPrecondition(
+            f"{plan.hostname} is up, and a failover would lose its latest writes: move its services and data with "
+            f"'pyswarm node update --availability drain --move-data {plan.hostname}', or switch it off first"
+        )
+    if plan.needs_upgrade:
+        raise FailedPrecondition(
+            "'node failover' needs all managers upgraded: use 'pyswarm volume failover' for each volume with a "
+            f"standby, and then 'pyswarm backup recover {plan.hostname}'"
+        )
+    if token not in ("", token_of(plan)):
+        raise UpdateOutOfSequence(f"the plan for {plan.hostname} has changed since it was shown: try again")
+    continuing = (each for each in plan.services if each.outcome is Outcome.CONTINUES and each.problem is None)
+    errors = [f"{each.name} cannot continue" for each in plan.blocked]
+    errors += [f"{_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids]
+    state = _State(
+        node_id=plan.node_id,
+        groups=tuple(_Group(plan=group) for group in plan.groups if group.problem is None),
+        stateless_ids=tuple(each.service_id for each in continuing),
+        errors=tuple(errors),
+    )
+    # The node's id locks the node as a volume's id does the volume. A drain of it cannot succeed any more.
+    spec = OperationSpec(kind=KIND, name=plan.hostname, volumes=(plan.node_id,))
+    op = steps.begin(tx, spec, state, _STEP, preempt=True)
+    tx.update(replace(op, result=" ".join(_service_names(tx.view, plan))))
+    return tx.view.operations.find(op.id)
+
+
+def _does_more(view: View, plan: HostLossPlan, running: Operation) -> bool:
+    """Whether the plan moves a volume that the running failover has given up, or cannot move any more."""
+    groups = (group.plan for group in steps.data_of(running, _State).groups)
+    covered = {each.volume_id for group in groups if not is_gone(view, group.node_id) for each in group.volumes}
+    planned = {each.volume_id for group in plan.groups if group.problem is None for each in group.volumes}
+    return plan.is_down and not planned <= covered
+
+
+def _service_names(view: View, plan: HostLossPlan) -> list[str]:
+    """The services that have to run afterwards, which are the operation's result. Those that an earlier failover
+    has moved are in no plan any more, but may still not run."""
+    earlier = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, plan.hostname))
+    names = {name for op in earlier for name in op.result.split()} | {each.name for each in plan.services}
+    names -= {each.name for each in plan.services if each.is_idle}
+    return sorted(names & {each.spec.name for each in view.services.values() if each.stopped is None})
+
+
+def next_step(view: View, op: Operation) -> Run | Wait:
+    """One change for the first group that needs any."""
+    state = steps.data_of(op, _State)
+    if _lost_tasks(view, state):
+        return Run((), lambda tx, _results: _give_up_tasks(tx, op, state))
+    parts = (view.operations.get(group.part_id) for group in state.groups)
+    running = [part for part in parts if part is not None and not part.state.ended]
+    may_restore = sum(part.spec.kind == records.RESTORE for part in running) < MAX_RESTORES
+    for group in state.groups:
+        if (step := _step_of(view, op, state, group, may_restore=may_restore)) is not None:
+            return step
+    if running:
+        return Wait(f"the {steps.title(running[0])}")
+    errors = state.errors[:_MAX_NAMED]
+    rest = [f"and {more} more"] if (more := len(state.errors) - len(errors)) else []
+    ended = steps.aborted(op, "; ".join([*errors, *rest])) if errors else steps.completed(op, op.result)
+    return Run((), lambda _tx, _results: ended)
+
+
+def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
+    """Nothing: each part cleans up after itself."""
+    return ()
+
+
+def _lost_tasks(view: View, state: _State) -> list[Task]:
+    """The node's tasks that only keep others waiting, such as the next run of a job. Those with volumes end with
+    the handover: if the node returned before that, their successors would start beside them."""
+    if not is_gone(view, state.node_id):
+        return []
+    return [
+        task
+        for task in view.tasks.by_node(state.node_id)
+        if task.service_id in state.stateless_ids and task.slot and task.is_placed
+        if not task.status.state.ended and not named_volumes(task)
+    ]
+
+
+def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:
+    for task in _lost_tasks(tx.view, state)[: MAX_CHANGES - 1]:
+        tx.update(given_up(task, tx.now, "its node has failed over"))
+    return steps.advanced(op, _STEP)
+
+
+def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_restore: bool) -> Run | None:
+    """None while the group waits."""
+    part = view.operations.get(group.part_id)
+    left = [volume for volume in group.plan.volumes if volume.volume_id in view.volumes]
+    # The node has newer data than any copy. But a group must not stay on two nodes.
+    stays = len(left) == len(group.plan.volumes) and not is_gone(view, state.node_id)
+    without = partial(_without, op, state, group)
+    if part is not None and not part.state.ended:
+        if stays and part.state is OperationState.RUNNING and not part.is_committed:
+            return Run((), lambda tx, _results: _cancel(tx, op, group))
+        if is_gone(view, group.plan.node_id):
+            return Run((), lambda tx, _results: _abandon(tx, op, state, group))
+        return None
+    if not left:
+        return _ends(without, "")
+    if stays:
+        return _ends(without, f"{op.spec.name} is back, and keeps it")
+    if part is not None and part.state is not OperationState.COMPLETED:
+        return _ends(without, part.error or f"the {steps.title(part)} was cancelled")
+    volume = min(left, key=lambda volume: (not volume.backup_id, not volume.is_cache))
+    if volume.is_cache:
+        room = making_room(view, op, group.plan.node_id, [volume.name], without)
+        return room or Run((), lambda tx, _results: _start_empty(tx, op, group, volume), on_error=without)
+    if volume.backup_id and not may_restore:
+        return None
+    return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
+
+
+def _ends(without: Callable[[str], Operation], error: str) -> Run:
+    return Run((), lambda _tx, _results: without(error))
+
+
+def _without(op: Operation, state: _State, group: _Group, error: str) -> Operation:
+    errors = (*state.errors, f"{_names(group.plan)}: {error}") if error else state.errors
+    groups = tuple(each for each in state.groups if each != group)
+    return steps.advanced(op, _STEP, replace(state, groups=groups, errors=errors))
+
+
+def _cancel(tx: Transaction, op: Operation, group: _Group) -> Operation:
+    tx.update(steps.aborted(tx.view.operations.find(group.part_id), ""))
+    return steps.advanced(op, _STEP)
+
+
+def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Operation:
+    """For a group whose new node is lost too. Another copy may lose more, so the user has to confirm it."""
+    error = f"{group.plan.hostname} is down too; run 'pyswarm node failover {op.spec.name}' again"
+    part = tx.view.operations.find(group.part_id)
+    # Its cleanup waits for that node, which must not hold up the next failover.
+    lost_ids = {volume.volume_id for volume in group.plan.volumes}
+    spec = replace(part.spec, volumes=tuple(each for each in part.spec.volumes if each not in lost_ids))
+    tx.update(replace(steps.aborted(part, f"{group.plan.hostname} is down"), spec=spec))
+    return _without(op, state, group, error)
+
+
+def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
+    """A part that needs no job, but interrupts what else uses the volume."""
+    name = on_host(op.spec.name, planned.name)
+    spec = OperationSpec(kind=failover.KIND, name=name, volumes=(planned.volume_id,), parent=op.id)
+    tx.update(steps.completed(steps.begin(tx, spec, planned, "starting empty", preempt=True)))
+    start_empty(tx, tx.view.volumes.find(planned.volume_id), group.plan.node_id)
+    return steps.advanced(op, _STEP)
+
+
+def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, planned: VolumePlan) -> Operation:
+    lost, node_id = tx.view.volumes.find(planned.volume_id), group.plan.node_id
+    # What an earlier command has begun on the same node is only waited for.
+    part = steps.running_on(tx.view, lost.id)
+    if (
+        part is None
+        or part.spec.kind not in (records.RESTORE, failover.KIND)
+        or volume_id(node_id, lost.spec.name) not in part.spec.volumes
+    ):
+        if planned.backup_id:
+            part = restore.begin_recovery(tx, lost, planned.backup_id, node_id)
+        else:
+            current_ids = [each.volume_id for each in group.plan.volumes if each.is_current]
+            part = failover.begin(tx, lost.id, failover.token_of(lost, node_id, current_ids))
+    tx.update(replace(part, spec=replace(part.spec, parent=op.id)))
+    groups = tuple(replace(each, part_id=part.id) if each == group else each for each in state.groups)
+    return steps.advanced(op, _STEP, replace(state, groups=groups))
+
+
+def _names(group: GroupPlan) -> str:
+    return f"volume {abridged([volume.name for volume in group.volumes], _MAX_NAMED)}"

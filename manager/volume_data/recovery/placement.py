@@ -1,0 +1,129 @@
+"""Decides from which backup, and on which node, each volume of a lost node is restored. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence, Set
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.text import excerpt
+from pyswarm.common.types import Node, NodeState, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.host_loss import Problem
+from pyswarm.common.types.hosts import PathInfo
+from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
+from pyswarm.common.volumes.names import on_host, split_ref
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import recovery_command
+from pyswarm.manager.resources.volume_records.groups import Group
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.operations.steps import running_on, title
+from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
+
+
+def plan_recovery(
+    view: View,
+    refs: Sequence[str] = (),
+    target_ref: str = "",
+    stray_ids: Set[str] = frozenset(),
+    *,
+    is_consistent: bool = False,
+    path_infos: Mapping[str, PathInfo] | None = None,
+) -> RecoveryPlan:
+    """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A group's volumes go to one
+    node: ``target_ref``, or among those with room for it the one with the lost host's name or the fewest volumes.
+    A volume whose standby would lose less is left to a failover, and its group's others go to that node."""
+    lost = _lost_nodes(view)
+    chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
+    for ref in refs:
+        if not any(ref in (node.id, node.hostname) for node in chosen):
+            raise NotFound(f"{excerpt(ref)} is not a lost node: only one that is down can be recovered")
+    ready = [node for node in view.nodes.values() if node.status.state is NodeState.READY]
+    planner = GroupPlanner(
+        view,
+        [_named(ready, target_ref)] if target_ref else ready,
+        stray_ids,
+        is_consistent=is_consistent,
+        path_infos=path_infos,
+    )
+    restores: dict[str, PlannedRestore] = {}
+    for node in chosen:
+        for group in planner.groups_on(node.id):
+            if group.volumes[0].id not in restores:
+                restores |= {planned.volume_id: planned for planned in _restores(view, planner, group)}
+    return RecoveryPlan(
+        nodes=tuple(chosen), volumes=tuple(sorted(restores.values(), key=lambda each: split_ref(each.name)[::-1]))
+    )
+
+
+def _lost_nodes(view: View) -> list[LostNode]:
+    # A node whose daemon restarts, or whose engine is stopped, still has its data.
+    away = (node for node in view.nodes.values() if node.status.is_away)
+    lost = {node.id: LostNode(id=node.id, hostname=node.description.hostname) for node in away}
+    for volume in view.volumes.values():
+        if volume.removed_node is not None:
+            lost[volume.node_id] = LostNode(
+                id=volume.node_id, hostname=volume.removed_node.hostname, is_removed=True
+            )
+    return sorted(lost.values(), key=lambda node: (node.hostname, node.id))
+
+
+def _named(ready: Sequence[Node], ref: str) -> Node:
+    found = [node for node in ready if ref in (node.id, node.description.hostname)]
+    if not found:
+        raise NotFound(f"no node that is ready is called {excerpt(ref)}")
+    if len(found) > 1:
+        raise InvalidArgument(f"node {ref} is ambiguous ({len(found)} matches found)")
+    return found[0]
+
+
+def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRestore:
+    consistent = planner.chooser.consistent_copy(volume)
+    return PlannedRestore(
+        volume_id=volume.id,
+        name=on_host(hostname_of(view, volume), volume.spec.name),
+        is_mixed=planner.chooser.is_mixed(volume, {}),
+        consistent_at=None if consistent is None else consistent.at,
+    )
+
+
+def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[PlannedRestore]:
+    """Unlike a failover, a recovery restores each volume that it can, also if the group's tasks then wait."""
+    backups: dict[str, Backup] = {}
+    standby_node_id = ""
+    for volume in planner.lost_of(group):
+        copies = planner.copies(volume)
+        backup = next((copy.backup for copy in copies if copy.backup is not None), None)
+        # Other operations on a lost volume cannot succeed, and are interrupted.
+        running = running_on(view, volume.id)
+        if running is not None and running.spec.kind == records.RESTORE:
+            problem = f"the {title(running)} is in progress"
+        elif volume.settings.standby and copies and copies[0].backup is None:
+            # The restored volume would replace the standby, and with it the only copy of the later writes.
+            standby_node_id, failover = copies[0].node_id, recovery_command(view, volume, copies[0])
+            problem = f"its standby is newer than any backup: run '{failover}' afterwards"
+        elif backup is None:
+            problem = planner.why_no_backup(volume)
+        else:
+            backups[volume.id] = backup
+            continue
+        yield replace(_described(view, planner, volume), problem=problem)
+    volumes = [volume for volume in group.volumes if volume.id in backups]
+    if not volumes:
+        return
+    target = planner.target(group, volumes, only=standby_node_id, may_wait=True)
+    if isinstance(target, Node):
+        planner.take(group, volumes, target)
+    for volume in volumes:
+        planned = _described(view, planner, volume)
+        if isinstance(target, Problem):
+            yield replace(planned, problem=f"{target.cause}: {target.remedy}")
+        else:
+            backup, hostname = backups[volume.id], target.description.hostname
+            yield replace(
+                planned,
+                backup_id=backup.original_id,
+                backup_at=backup.fresh_at,
+                node_id=target.id,
+                hostname=hostname,
+            )

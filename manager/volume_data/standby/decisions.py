@@ -1,0 +1,195 @@
+"""Decides where a volume's standby goes, and what becomes of the copies that a node reports. Pure."""
+
+from collections import Counter
+from collections.abc import Container, Hashable, Iterable, Mapping
+from datetime import datetime, timedelta
+from enum import StrEnum
+from typing import NamedTuple
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.nodes.reboots import is_retiring
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, timestamp
+from pyswarm.common.types.replication import Replica
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.writers import joined, writers_of
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.volume_data.operations.steps import running_on
+from pyswarm.manager.volume_data.operations.targets import Capacity
+
+#: A standby is late when it is older than this.
+LATE_AFTER = timedelta(minutes=1)
+#: How long a standby's node may be down, as for a reboot, before another node gets a copy.
+REPLACE_AFTER = timedelta(minutes=5)
+
+
+def is_late(volume: Volume, now: datetime) -> bool:
+    """Whether the volume's standby is older than it should be."""
+    copied_at = volume.replication.copied_at
+    return copied_at is not None and now - copied_at > LATE_AFTER
+
+
+def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
+    """Divides volumes into the sets that share their rounds: those that one task writes. One that is missing stays
+    in its set, so that the others' standbys stay at the moment of its own. One that has no standby yet has no such
+    moment, and its first copy, which may take hours or fail, does not hold up those that have."""
+
+    def keys_of(volume: Volume) -> Iterable[Hashable]:
+        writers = writers_of(view, volume) if volume.has_data else ()
+        return ((volume.node_id, writer, volume.replication.copied_at is None) for writer in writers)
+
+    up = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
+    if any(read_by(node.description) < features.STANDBY_SETS for node in up):
+        return [[volume] for volume in volumes]
+    return joined(volumes, keys_of)
+
+
+def choose_target(
+    view: View, volume: Volume, now: datetime, targets: Mapping[str, str], refused: Container[str]
+) -> str:
+    """The node for the volume's next round; empty if there is none. The volumes of a group get the same one,
+    which meets its constraints and, if possible, has room for it. ``targets`` has the nodes that were chosen
+    before, by the volumes' uids."""
+    group = group_of(view, volume)
+    volumes = sorted(group.volumes, key=lambda each: each.id)
+    fitness = [Fitness(service, {}) for service in group.services.values()]
+
+    def suits(node: Node) -> bool:
+        return (
+            node.id != volume.node_id
+            and node.id not in refused
+            and not is_retiring(node)
+            and read_by(node.description) >= features.VOLUME_JOBS
+            and all(each.matches(node) for each in fitness)
+            and all(volume_id(node.id, each.spec.name) not in view.volumes for each in volumes)
+        )
+
+    present = [each.replication.standby_node_id for each in volumes]
+    for node_id in (*present, *(targets.get(each.uid, "") for each in volumes)):
+        node = view.nodes.get(node_id)
+        if node is None or not suits(node):
+            continue
+        is_rebooting = node_id in present and now - (node.status.since or node.updated_at) < REPLACE_AFTER
+        if is_rebooting or not node.status.is_away:
+            return node_id
+    load = Counter(targets.values())
+    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
+    candidates = [node for node in active if node.status.state is NodeState.READY and suits(node)]
+    ranked = sorted((node.id for node in candidates), key=lambda node_id: (load[node_id], node_id))
+    fitting = (each for each in ranked if not Capacity(view, [view.nodes.find(each)]).obstacle(group, each))
+    return next(fitting, ranked[0] if ranked else "")
+
+
+def is_paused(view: View, volume: Volume, target_id: str) -> bool:
+    """Whether rounds wait: for the volume's first task, for an operation that uses the copy, for the end of a
+    synchronous standby, or for a choice between two epochs."""
+    in_use = running_on(view, volume_id(target_id, volume.spec.name)) is not None
+    in_use = in_use or volume.replication.sync_status is not None
+    return not volume.has_data or in_use or bool(volume.replication.newer_node_id)
+
+
+class Action(StrEnum):
+    """What to do about a replica. The first five are jobs of its node."""
+
+    #: Stop the tasks of an outdated volume, and keep it under another name.
+    SET_ASIDE = "set-aside"
+    #: Delete the snapshots that were kept for another node.
+    FORGET = "forget"
+    DROP = "drop"
+    #: Make a copy that may be the last one an ordinary volume.
+    RELEASE = "release"
+    #: Delete a copy that was promoted by a move or a failover which then failed.
+    UNDO_PROMOTION = "undo-promotion"
+    #: The volume's own node has a later epoch than the swarm remembers.
+    ADOPT_EPOCH = "adopt-epoch"
+    #: The volume's node is gone, and this is the best copy, as on a standby's host that has joined again.
+    ADOPT_STANDBY = "adopt-standby"
+    #: Another node has a later epoch than the swarm remembers.
+    REPORT_NEWER = "report-newer"
+
+
+class Step(NamedTuple):
+    """An action and the node of the received copy that it concerns, if any."""
+
+    action: Action
+    target_id: str = ""
+
+
+def steps_for(
+    view: View,
+    node_id: str,
+    replica: Replica,
+    volume: Volume | None,
+    target_id: str,
+    *,
+    was_removed: bool,
+    original: Replica | None = None,
+    is_original_missing: bool = False,
+) -> list[Step]:
+    """What to do about a node's replica of ``volume``, whose rounds go to ``target_id``. ``was_removed``: a user
+    has removed the volume, so its copies are not wanted. ``original`` is what the volume's own node has, if it was
+    asked. ``is_original_missing``: it was asked and has no data, which the record may not say yet."""
+    if volume is None:
+        if replica.is_live:
+            return [Step(Action.FORGET, each) for each in replica.target_ids]
+        return [Step(Action.DROP if was_removed else Action.RELEASE, node_id)]
+    if running_on(view, volume.id) is not None:
+        return []
+    state = volume.replication
+    if replica.is_restored and node_id != volume.node_id:
+        is_later = replica.epoch > state.epoch and replica.name == volume.spec.name
+        # A restore that this swarm has begun would have raised its epoch by completing.
+        return [Step(Action.REPORT_NEWER)] if is_later and node_id not in state.restore_node_ids else []
+    wanted = {target_id, state.standby_node_id} if volume.settings.has_asynchronous_standby else set()
+    if not replica.is_live:
+        action = _for_copy(view, node_id, replica, volume, is_wanted=node_id in wanted)
+        if action is Action.DROP and replica.copied_at_s and (volume.is_missing or is_original_missing):
+            action = Action.RELEASE
+        return [] if action is None else [Step(action, node_id)]
+    if node_id == volume.node_id:
+        unused = [Step(Action.FORGET, each) for each in replica.target_ids if each not in wanted]
+        return [Step(Action.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
+    if state.sync_status is not None:
+        return []  # DRBD's copies go by their own roles
+    if replica.epoch == state.epoch:
+        return []  # the volume's own host, which has joined again as another node
+    is_intact = original is not None and original.is_intact and original.epoch == state.epoch
+    if is_intact and replica.is_unused and replica.epoch == state.epoch + 1:
+        # Only the epoch is later. Any task has gone on writing to the original.
+        return [Step(Action.UNDO_PROMOTION, node_id)]
+    return [Step(Action.SET_ASIDE if replica.epoch < state.epoch else Action.REPORT_NEWER)]
+
+
+def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
+    """Whether a node's received copy may have writes that the volume lacks, so that it must be kept and must not
+    become the standby: a restore has replaced its data, or the volume has gone on from another copy."""
+    is_earlier = not copy.is_live and copy.uid == volume.uid and copy.epoch < volume.replication.epoch
+    if not (is_earlier and copy.copied_at_s):
+        return False
+    return node_id != volume.replication.standby_node_id or volume.is_superseded(timestamp(copy.copied_at_s))
+
+
+def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> Action | None:
+    """A copy is deleted only while the volume itself and any standby that it should have can be reached."""
+    state, is_lost = volume.replication, is_gone(view, volume.node_id)
+    if node_id == volume.node_id and not copy.copied_at_s:
+        return Action.DROP  # it was never filled, and the volume was recovered onto its node
+    is_adoptable = (
+        is_lost
+        and volume.settings.has_asynchronous_standby
+        and not volume.is_superseded(timestamp(copy.copied_at_s))
+    )
+    if may_have_other_writes(node_id, copy, volume) and not is_adoptable:
+        return Action.RELEASE
+    if volume.settings.has_asynchronous_standby:
+        lacks_standby = is_gone(view, state.standby_node_id)
+        is_newer = state.copied_at is None or copy.copied_at_s > state.copied_at.timestamp()
+        if is_lost and copy.copied_at_s and (lacks_standby or is_newer):
+            return Action.ADOPT_STANDBY
+        is_wanted = is_wanted or is_lost or lacks_standby
+    if is_wanted or state.newer_node_id:
+        return None
+    return Action.RELEASE if is_lost or copy.epoch > state.epoch else Action.DROP

@@ -1,0 +1,161 @@
+"""Compares the copies that a node has with what the swarm has stored. This is how a host that returns after a
+failover is fenced, and how a swarm that was restored learns of later epochs."""
+
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.runtime.recent import remember
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Volume, timestamp
+from pyswarm.common.types.replication import Replica, ReplicaOrder, Replication
+from pyswarm.common.types.volume import OutdatedCopy
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.resources.volume_records.outdated import (
+    can_set_aside,
+    forget_copy,
+    is_overwritten,
+    outdated_copies,
+)
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.resources.volume_records.successors import continue_as, succeeded_by
+from pyswarm.manager.volume_data.operations.steps import Order, result_of
+from pyswarm.manager.volume_data.standby.decisions import Action, Step, steps_for
+from pyswarm.manager.volume_data.standby.orders import Orders, update_state, volume_of
+from pyswarm.manager.volume_data.standby.rounds import Rounds
+from pyswarm.proto import jobs as actions
+
+log = get_logger("standby")
+
+_JOBS: dict[Action, actions.Action[ReplicaOrder, Any]] = {
+    Action.SET_ASIDE: actions.SET_ASIDE,
+    Action.FORGET: actions.FORGET_REPLICA,
+    Action.DROP: actions.DROP_REPLICA,
+    Action.RELEASE: actions.RELEASE_REPLICA,
+    Action.UNDO_PROMOTION: actions.UNDO_PROMOTION,
+}
+_KEY = "replicas"
+_MAX_NAME_CHARS = 255
+_MAX_REMOVED = 10_000
+
+
+class Inventory:
+    """Checks one node at a time."""
+
+    def __init__(self, store: Store, orders: Orders, rounds: Rounds) -> None:
+        self._store = store
+        self._orders = orders
+        self._rounds = rounds
+        #: The uids of the latest volumes that users have removed while this manager led.
+        self._removed: dict[str, None] = {}
+
+    def note_removed(self, uid: str) -> None:
+        """Lets the standby of a volume go, as a user has removed the volume."""
+        remember(self._removed, uid, None, _MAX_REMOVED)
+
+    async def check(self, node_id: str) -> None:
+        """Does what follows from the node's copies. Raises the first error, after all were tried."""
+        newer: set[str] = set()
+        errors: list[PyswarmError] = []
+        for replica in await self._replicas(node_id, _KEY):
+            if succeeded_by(self._store.view, replica.uid, replica.name) is not None:
+                await self._store.update(partial(continue_as, replica.uid, replica.name), reason="successor")
+            asks = replica.is_unused or _is_unwanted_copy(replica, volume_of(self._store.view, replica.uid))
+            original = await self._original(replica, node_id) if asks else None
+            is_there = original is not None and (original.is_intact or original.is_restored)
+            volume = volume_of(self._store.view, replica.uid)
+            if volume is not None and replica.is_live and replica.epoch > volume.replication.epoch:
+                newer.add(volume.id)
+            target_id, was_removed = self._rounds.targets.get(replica.uid, ""), replica.uid in self._removed
+            try:
+                for step in steps_for(
+                    self._store.view,
+                    node_id,
+                    replica,
+                    volume,
+                    target_id,
+                    was_removed=was_removed,
+                    original=original,
+                    is_original_missing=asks and not is_there,
+                ):
+                    await self._take(step, node_id, replica, volume)
+            except PyswarmError as exc:
+                errors.append(exc)
+        for volume, copy in [each for each in outdated_copies(self._store.view) if each[1].node_id == node_id]:
+            try:
+                await self._set_aside(volume, copy)
+            except PyswarmError as exc:
+                errors.append(exc)
+        for volume in list(self._store.view.volumes.values()):
+            if volume.replication.newer_node_id == node_id and volume.id not in newer:
+                await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=""))
+        if errors:
+            raise errors[0]
+
+    async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
+        if can_set_aside(self._store.view, volume, copy):
+            order = ReplicaOrder(uid=volume.uid, name=volume.spec.name, epoch=copy.epoch + 1)
+            (result,) = await self._orders.run(_KEY, [Order.of(copy.node_id, actions.SET_ASIDE_BY_NAME, order)])
+            await self._note_unsent(volume, copy.node_id, result)
+        elif not is_overwritten(self._store.view, volume, copy):
+            return
+        await self._store.update(lambda tx: forget_copy(tx, volume.uid, copy), reason="outdated copy")
+
+    async def _note_unsent(self, volume: Volume, node_id: str, result: bytes) -> None:
+        if name := one_line(result_of(actions.SET_ASIDE, result), _MAX_NAME_CHARS):
+            unsent = f"{self._store.view.nodes.find(node_id).description.hostname}/{name}"
+            await update_state(self._store, volume, lambda v: replace(v.replication, unsent=unsent))
+
+    async def _replicas(self, node_id: str, key: str) -> list[Replica]:
+        (listed,) = await self._orders.run(key, [Order.of(node_id, actions.LIST_REPLICAS, None)])
+        return result_of(actions.LIST_REPLICAS, listed)
+
+    async def _original(self, replica: Replica, node_id: str) -> Replica | None:
+        """What the volume's own node has, if that is another one and is up."""
+        volume = volume_of(self._store.view, replica.uid)
+        if volume is None or volume.node_id == node_id or is_gone(self._store.view, volume.node_id):
+            return None
+        # With the usual key, this would interrupt the check of that node.
+        found = await self._replicas(volume.node_id, f"{_KEY}-for-{node_id}")
+        return next((each for each in found if each.uid == replica.uid and each.is_live), None)
+
+    async def _take(self, step: Step, node_id: str, replica: Replica, volume: Volume | None) -> None:
+        if volume is not None and step.action is Action.ADOPT_EPOCH:
+            await update_state(self._store, volume, lambda v: replace(v.replication, epoch=replica.epoch))
+            return
+        if volume is not None and step.action is Action.ADOPT_STANDBY:
+            at = timestamp(replica.copied_at_s)
+            await update_state(
+                self._store, volume, lambda v: replace(v.replication, standby_node_id=node_id, copied_at=at)
+            )
+            return
+        if volume is not None and step.action is Action.REPORT_NEWER:
+            if not volume.replication.newer_node_id:
+                log.warning("a node has a newer copy of a volume", volume=volume.spec.name, node=node_id)
+                await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=node_id))
+            return
+        if volume is not None and step.action is Action.UNDO_PROMOTION:
+            await update_state(self._store, volume, lambda v: _without_copy(v.replication, node_id))
+        epoch = volume.replication.epoch if volume is not None else 0
+        order = ReplicaOrder(uid=replica.uid, name=replica.name, epoch=epoch, target_id=step.target_id)
+        (result,) = await self._orders.run(_KEY, [Order.of(node_id, _JOBS[step.action], order)])
+        if volume is not None and step.action is Action.SET_ASIDE:
+            await self._note_unsent(volume, node_id, result)
+
+
+def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
+    """Whether it has data that no standby replaces, as in a swarm restored from before the standby was set."""
+    return (
+        volume is not None
+        and not volume.settings.has_asynchronous_standby
+        and not replica.is_live
+        and bool(replica.copied_at_s)
+    )
+
+
+def _without_copy(state: Replication, node_id: str) -> Replication:
+    """A standby is used up by its promotion."""
+    return replace(state, standby_node_id="", copied_at=None) if state.standby_node_id == node_id else state

@@ -1,0 +1,91 @@
+"""What users are told about a volume's standby. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from pyswarm.common.types import Volume, VolumeInfo
+from pyswarm.common.types.replication import StandbyStatus
+from pyswarm.common.types.service import SECOND_NS
+from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.values.durations import go_duration
+from pyswarm.common.volumes.names import is_path
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.groups import Groups
+from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten
+from pyswarm.manager.volume_data.operations.replicas import age_s
+from pyswarm.manager.volume_data.standby.decisions import is_late
+
+_NEEDS_NOBODY = (Condition.PENDING, Condition.RESYNCHRONIZING, Condition.CURRENT, Condition.FAILING_OVER)
+_TROUBLES = {
+    **dict.fromkeys((Condition.NO_HOST, Condition.DEGRADED, Condition.STANDBY_ERROR), "has no current standby"),
+    Condition.PRIMARY_CONNECTED: "does not fail over",
+}
+
+
+def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[VolumeInfo]:
+    """The listed volumes with the status of their standbys."""
+    names = {f"{each.hostname}/{each.name}" for each in volumes}
+    groups = Groups(view.services.values(), view.volumes.values())
+    return [
+        replace(each, standby=_status(view, groups, each.stored, now, names)) if each.stored is not None else each
+        for each in volumes
+    ]
+
+
+def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: set[str]) -> StandbyStatus | None:
+    state, name, warnings = volume.replication, volume.spec.name, []
+    if state.newer_node_id:
+        newer = _hostname(view, state.newer_node_id)
+        warnings.append(
+            f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
+            f"'pyswarm volume failover {_hostname(view, volume.node_id)}/{name}', or remove {newer}/{name}"
+        )
+    if state.unsent in listed:
+        warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")
+    for copy in () if is_path(name) else volume.outdated:
+        ref = f"{_hostname(view, copy.node_id)}/{name}"
+        if ref in listed and not is_overwritten(view, volume, copy):
+            when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"
+            warnings.append(f"{ref} is outdated by a failover: {when} renamed to {name}-unsent")
+    if volume.settings.is_synchronous or state.sync_status is not None:
+        return _synchronous(view, volume, warnings)
+    if not volume.settings.standby:
+        return StandbyStatus(epoch=state.epoch, warnings=tuple(warnings)) if state.epoch or warnings else None
+    age = age_s(volume, now)
+    if age is not None and is_late(volume, now):
+        cause = state.error or "a round is still sending the changes"
+        warnings.append(f"the standby of volume {name} is {go_duration(age * SECOND_NS)} old: {cause}")
+    elif state.error:
+        warnings.append(f"the standby of volume {name} cannot be updated: {state.error}")
+    warnings += (
+        f"volume {name} cannot fail over, as volume {other.spec.name} is used together with it and has no standby "
+        "or backup"
+        for other in groups.of_volume(volume).beside_first
+        if not (other.settings.standby or other.settings.is_cache or copies_of(view, other))
+    )
+    hostname = _hostname(view, state.standby_node_id)
+    return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))
+
+
+def _synchronous(view: View, volume: Volume, warnings: list[str]) -> StandbyStatus:
+    state = volume.replication
+    status = state.sync_status or SyncStatus()
+    if status.condition not in _NEEDS_NOBODY:
+        what = _TROUBLES.get(status.condition, "waits")
+        warnings = [*warnings, f"volume {volume.spec.name} {what}: 'pyswarm status' says why, and what to do"]
+    standby_id = state.synchronous.roles.standby_id if state.synchronous is not None and volume.is_on_drbd else ""
+    return StandbyStatus(
+        is_wanted=volume.settings.is_synchronous,
+        hostname=_hostname(view, standby_id),
+        epoch=state.epoch,
+        warnings=tuple(warnings),
+        state=status.condition.value,
+        out_of_sync_bytes=status.out_of_sync_bytes,
+    )
+
+
+def _hostname(view: View, node_id: str) -> str:
+    node = view.nodes.get(node_id)
+    return (node.description.hostname if node is not None else "") or node_id

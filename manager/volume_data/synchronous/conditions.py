@@ -1,0 +1,154 @@
+"""Sums up a volume's record and its hosts' reports for users. Pure."""
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.types import TaskState, Volume
+from pyswarm.common.types.sync_status import Condition, SyncStatus
+from pyswarm.common.types.synchronous import Connection, Copy, Disk, Intent, Role, Stage
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.groups import Group
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.roles import decisions
+from pyswarm.manager.volume_data.roles.decisions import Member
+from pyswarm.manager.volume_data.roles.nodes import why_incapable
+from pyswarm.manager.volume_data.synchronous.hosts import Choice, failover_obstacle
+from pyswarm.manager.volume_data.synchronous.records import free_resource, waits_for_tasks
+from pyswarm.manager.volume_data.synchronous.reports import Reports
+
+#: A node may be about to report the space that an asynchronous standby has freed.
+NO_HOST_AFTER = timedelta(seconds=30)
+NOT_CONNECTED_AFTER = timedelta(minutes=2)
+IN_USE_AFTER = timedelta(minutes=1)
+PROGRESS_INTERVAL = timedelta(seconds=3)
+TASKS_STOPPING = "its tasks to stop"
+_Found = tuple[Condition, str]
+
+
+def status_of(
+    view: View, group: Group, reports: Reports, choice: Choice, now: datetime, now_s: float
+) -> SyncStatus | None:
+    """The status to store for the group's first volume. ``now_s`` is by the clock of the reports."""
+    volume = group.volumes[0]
+    member, known = reports.member(view, volume), volume.replication.sync_status
+    if not (volume.settings.is_synchronous or volume.is_on_drbd or _is_going_back(volume, member)):
+        return None
+    known = known or SyncStatus(since=now)
+    error = _primary_error(view, volume, reports, now_s)
+    standby_error = reports.lasting_error(member.state.roles.standby_id, volume.uid, now_s)
+    condition, detail = (
+        _of_primary(view, group, member, error)
+        or _of_standby(volume, member, choice, standby_error, error)
+        or _while_connecting(member, known, now, error)
+    )
+    if detail == TASKS_STOPPING:
+        condition, detail = _while_in_use(view, volume, known, now)
+    is_new = known.condition is Condition.PENDING and now - (known.since or now) < NO_HOST_AFTER
+    # Going back may end the error.
+    if is_new and (
+        condition is Condition.NO_HOST or (condition is Condition.PRIMARY_ERROR and not member.is_wanted)
+    ):
+        return known
+    is_same = condition is known.condition and (condition is not Condition.PENDING or detail == known.detail)
+    found = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail)
+    mounted = member.primary.copy if member.primary is not None and member.primary.copy.is_mounted else None
+    found = replace(found, size_bytes=(mounted or known).size_bytes)
+    if condition is not Condition.RESYNCHRONIZING:
+        return found
+    is_recent = is_same and now - volume.updated_at < PROGRESS_INTERVAL
+    if is_recent or member.primary is None:
+        return replace(found, out_of_sync_bytes=known.out_of_sync_bytes)
+    return replace(found, out_of_sync_bytes=member.primary.copy.out_of_sync_bytes)
+
+
+def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _Found:
+    """The primary has to unmount the volume. Its tasks stop by themselves, but other containers do not."""
+    error = f"a container that is no task uses it: stop what 'docker ps -f volume={volume.spec.name}' lists there"
+    is_late = known.detail == TASKS_STOPPING and now - (known.since or now) > IN_USE_AFTER
+    has_tasks = any(task.status.state is TaskState.RUNNING for task in tasks_using(view, volume))
+    if known.detail == error or (is_late and not has_tasks):
+        return Condition.PRIMARY_ERROR, error
+    return Condition.PENDING, TASKS_STOPPING
+
+
+def _is_going_back(volume: Volume, member: Member) -> bool:
+    """Whether the primary has yet to take DRBD away."""
+    if volume.replication.sync_status is None or member.state.roles.primary_id != volume.node_id:
+        return False
+    copy = member.primary.copy if member.primary is not None else None
+    return copy is None or copy.roles != member.state.roles or bool(copy.metadata_generation)
+
+
+def _primary_error(view: View, volume: Volume, reports: Reports, now_s: float) -> str:
+    if is_gone(view, volume.node_id):
+        return ""
+    error = reports.lasting_error(volume.node_id, volume.uid, now_s)
+    if not error and volume.settings.is_synchronous and not volume.is_on_drbd:
+        error = why_incapable(view.nodes.find(volume.node_id))
+        if volume.replication.synchronous is None and free_resource(view, reports) is None:
+            error = f"the swarm has {len(REPLICATION_PORTS)} synchronous volumes, which is the limit"
+    return error
+
+
+def _of_primary(view: View, group: Group, member: Member, error: str) -> _Found | None:
+    volume, state = group.volumes[0], member.state
+    if waits_for_tasks(volume, member.primary):
+        return Condition.PENDING, TASKS_STOPPING
+    has_failed = member.primary is not None and member.primary.copy.has_image and member.primary.copy.error
+    is_unpaired = has_failed and not state.roles.standby_id and not member.is_primary_down
+    if not state.is_restored and (
+        not (volume.is_on_drbd and volume.has_data) or (is_unpaired and decisions.doubt(member))
+    ):
+        return Condition.PRIMARY_ERROR if error else Condition.PENDING, error
+    doubt = decisions.doubt(member)
+    if doubt and not (state.intent is Intent.FORCE and not member.is_standby_down):
+        return Condition(doubt.value), ""
+    if state.intent in (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE):
+        return Condition.FAILING_OVER, ""
+    if member.is_primary_down:
+        behind = (each for each in group.volumes[1:] if _is_in_doubt(each))
+        why = (f"volume {each.spec.name} is used together with it, and cannot fail over" for each in behind)
+        obstacle = failover_obstacle(view, group) or next(why, "")
+        return (Condition.BLOCKED, obstacle) if obstacle else (Condition.FAILING_OVER, "")
+    if error and not (member.is_wanted and member.primary is not None and _works(member.primary.copy)):
+        return Condition.PRIMARY_ERROR, error
+    return None if member.is_wanted else (Condition.PENDING, "")
+
+
+def _works(primary: Copy) -> bool:
+    return primary.is_mounted and primary.role is Role.PRIMARY and primary.disk is Disk.UP_TO_DATE
+
+
+def _is_in_doubt(volume: Volume) -> bool:
+    status = volume.replication.sync_status
+    return status is not None and status.condition.value in set(decisions.Doubt)
+
+
+def _of_standby(volume: Volume, member: Member, choice: Choice, error: str, primary_error: str) -> _Found | None:
+    state, primary = member.state, member.primary.copy if member.primary is not None else None
+    if state.is_current:
+        return Condition.CURRENT, error or primary_error  # as when a host has no room to grow
+    if not state.roles.standby_id:
+        return None if choice.node_id else (Condition.NO_HOST, choice.reason)
+    if (
+        primary is not None
+        and primary.connection is Connection.CONNECTED
+        and primary.peer_disk is Disk.INCONSISTENT
+    ):
+        return Condition.RESYNCHRONIZING, ""
+    if member.is_standby_down:
+        return (Condition.DEGRADED, "") if choice.node_id else (Condition.NO_HOST, choice.reason)
+    return (Condition.STANDBY_ERROR, error) if error and volume.has_data else None
+
+
+def _while_connecting(member: Member, known: SyncStatus, now: datetime, error: str) -> _Found:
+    """Both hosts are up, and the standby neither has the writes nor is getting them."""
+    if member.primary is None and known.condition is Condition.RESYNCHRONIZING:
+        return known.condition, ""  # a new leader has not heard from it yet
+    is_paired = member.state.roles.stage is Stage.PAIRED and member.state.intent is Intent.NONE
+    is_lost = known.condition is Condition.DEGRADED or (is_paired and known.condition is Condition.CURRENT)
+    is_late = known.condition is Condition.PENDING and now - (known.since or now) > NOT_CONNECTED_AFTER
+    return Condition.DEGRADED if error or is_lost or (is_late and not known.detail) else Condition.PENDING, error

@@ -1,0 +1,126 @@
+"""Which nodes can have a synchronous standby, and whether a group can fail over to its own. Pure."""
+
+from collections import Counter
+from collections.abc import Container, Iterable, Mapping, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.nodes.reboots import is_retiring
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Node, Service, Volume
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import Group, left_behind
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
+from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
+
+_MAX_REASONS = _MAX_NAMES = 3
+
+
+class Choice(NamedTuple):
+    """The node for a group's standbys or, without one, why no node can have them."""
+
+    node_id: str = ""
+    reason: str = ""
+
+
+def why_unfit(node: Node, services: Iterable[Service]) -> str:
+    """Why a node cannot keep a copy for these services, even if it has one already; empty if it can."""
+    if is_retiring(node):
+        return "it is drained"
+    for service in services:
+        if mismatch := Fitness(service, {}).mismatch(node):
+            return f"it {mismatch}"
+    return why_incapable(node)
+
+
+def listed(view: View, reasons: Mapping[str, str]) -> str:
+    """The reasons of some nodes, which are by node id, in one line. The most frequent one is the first."""
+    names: dict[str, list[str]] = {}
+    for name, reason in sorted((name_of_node(view, node_id), reason) for node_id, reason in reasons.items()):
+        names.setdefault(reason, []).append(name)
+    ranked = sorted(names, key=lambda reason: -len(names[reason]))
+    shown = [f"{abridged(names[reason], _MAX_NAMES)}: {reason}" for reason in ranked[:_MAX_REASONS]]
+    others = sum(len(names[reason]) for reason in ranked[_MAX_REASONS:])
+    more = [f"and {others} more"] if others else []
+    return "; ".join(shown + more) or "the swarm has no other node"
+
+
+def takes_quorum(view: View, node_id: str) -> bool:
+    """Whether the managers have no quorum without this node."""
+    managers = view.nodes.managers()
+    return len(managers) < 3 and any(node.id == node_id for node in managers)
+
+
+def choose_standby(
+    view: View,
+    group: Group,
+    volumes: Sequence[Volume],
+    now: datetime,
+    *,
+    failed: Container[str] = (),
+    promised: Mapping[str, int] | None = None,
+) -> Choice:
+    """The node for the standbys of ``volumes``, which are a group's synchronous ones on one node. It is the
+    present one while that will do. The copies on ``failed`` nodes do not work. ``promised`` has the bytes that
+    nodes have yet to reserve for other standbys."""
+    present, reasons = [standby_id(volume) for volume in volumes], {}
+
+    def fits(node: Node) -> bool:
+        new = [volume for volume in volumes if standby_id(volume) != node.id]
+        reason = why_unfit(node, group.services.values()) or _name_taken(view, node, volumes)
+        if not reason and node.id in failed:
+            reason = "its copy has failed"
+        is_rebooting = not new and now - (node.status.since or node.updated_at) < REPLACE_AFTER
+        if not reason and (new or (node.status.is_away and not is_rebooting)):
+            # An asynchronous standby there is deleted.
+            freed = sum(v.settings.size_bytes for v in new if v.replication.standby_node_id == node.id)
+            reason = why_no_room(node, [v.settings for v in new], (promised or {}).get(node.id, 0) - freed)
+        reasons[node.id] = reason
+        return not reason
+
+    others = {node.id: node for node in view.nodes.values() if node.id != volumes[0].node_id}
+    for node_id in (*present, *(volume.replication.standby_node_id for volume in group.volumes)):
+        if node_id in others and fits(others[node_id]):
+            return Choice(node_id)
+    load = Counter(map(standby_id, view.volumes.values()))
+    ranked = sorted(filter(fits, others.values()), key=lambda n: (takes_quorum(view, n.id), load[n.id], n.id))
+    if not ranked:
+        return Choice(reason=listed(view, reasons))
+    roomy = (node for node in ranked if not Capacity(view, [node]).obstacle(group, node.id))
+    return Choice(next(roomy, ranked[0]).id)
+
+
+def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
+    removed = view.cluster.removed_standbys if view.cluster is not None else ()
+    for name in (volume.spec.name for volume in volumes):
+        if volume_id(node.id, name) in view.volumes or any(
+            (r.node_id, r.name) == (node.id, name) for r in removed
+        ):
+            return f"it has another volume {name}"
+    return ""
+
+
+def failover_obstacle(view: View, group: Group) -> str:
+    """Why the group would not fail over by itself although its first volume's standby is current; else empty."""
+    first = group.volumes[0]
+    for volume in group.volumes:
+        name = volume.spec.name
+        if not volume.is_on_drbd:
+            return f"volume {name} is used together with it, and has no synchronous standby"
+        if (volume.node_id, standby_id(volume)) != (first.node_id, standby_id(first)):
+            return f"volume {name} is used together with it, and is on other hosts"
+        for service in left_behind(view, volume):
+            return f"the tasks of {service.spec.name} would not follow volume {name}"
+    if (node := view.nodes.get(standby_id(first))) is None:
+        return "it has no standby"
+    try:
+        require_open(group, node)
+    except FailedPrecondition as exc:
+        return str(exc)
+    if reason := _name_taken(view, node, group.volumes):
+        return f"{name_of_node(view, node.id)}: {reason}"
+    return Capacity(view, [node]).obstacle(group, node.id)

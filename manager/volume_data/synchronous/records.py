@@ -1,0 +1,228 @@
+"""Stores what ``decisions`` makes of the records, with what follows for volumes, tasks and operations. Pure."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Task, TaskState, Volume
+from pyswarm.common.types.notify import Notification
+from pyswarm.common.types.replication import Replication
+from pyswarm.common.types.status import Severity
+from pyswarm.common.types.synchronous import Intent, Roles, Stage, Synchronous, SyncReport
+from pyswarm.common.types.volume import RemovedNode
+from pyswarm.common.volumes.settings import MAX_SIZE_BYTES
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.resources.volume_records.successors import outdated_record
+from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.handover import hand_over
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+from pyswarm.manager.volume_data.roles import decisions
+from pyswarm.manager.volume_data.roles.nodes import why_incapable
+from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
+from pyswarm.manager.volume_data.synchronous.reports import Reports
+
+_RESTART_REASON = "change of its volume's standby"
+#: In this time a node that connects has reported its copies. One that has none says nothing.
+_REPORTED_AFTER = timedelta(seconds=15)
+
+
+def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
+    """Stores a volume's next record. If that has a new primary, the volume goes to that node."""
+    before = volume.replication.synchronous
+    if state == before:
+        return
+    if before is not None and before.is_current != state.is_current:
+        state = replace(state, outdated_at=None if state.is_current else tx.now)
+    replication, primary_id = replace(volume.replication, synchronous=state), state.roles.primary_id
+    if primary_id == volume.node_id or (before is not None and primary_id == before.roles.primary_id):
+        tx.update(replace(volume, replication=replication))
+        return
+    moved = hand_over(tx, volume, primary_id, replace(replication, epoch=replication.epoch + 1))
+    if primary_id not in tx.view.nodes:
+        # It has joined after the backup from which the swarm was restored.
+        tx.update(replace(moved, removed_node=RemovedNode(hostname=primary_id)))
+
+
+def mark_restored(tx: Transaction) -> None:
+    """Has the hosts confirm each record, after a rescue of the swarm that may have lost committed changes."""
+    for volume in list(tx.view.volumes.values()):
+        if (state := volume.replication.synchronous) is not None and volume.is_on_drbd:
+            put(tx, volume, decisions.restored(state))
+
+
+def predecessor_of(view: View, report: SyncReport, reports: Reports) -> Volume | None:
+    """The synchronous volume that a restored swarm has on record, although it was removed and the reported one
+    has taken its place. Once the roles are confirmed, its own host must have said that it is gone."""
+    copy, volume = report.copy, outdated_record(view, report.uid, report.name)
+    if volume is None or not volume.is_on_drbd or not copy.metadata_generation or not copy.roles.primary_id:
+        return None
+    member = reports.member(view, volume)
+    is_removed = member.primary is not None and not member.primary.copy.metadata_generation
+    return volume if copy.roles.stage is not Stage.OFF and (member.state.is_restored or is_removed) else None
+
+
+def continue_as(tx: Transaction, predecessor: Volume, report: SyncReport) -> None:
+    """Gives a record the identity and the roles of its successor, which the hosts then have to confirm."""
+    volume = replace(predecessor, uid=report.uid, replication=Replication(), replacement=None)
+    put(tx, volume, decisions.restored(Synchronous(roles=report.copy.roles)))
+
+
+def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport) -> None:
+    """Takes up what a restored swarm does not know: the roles that a node has saved, and the volume's size."""
+    state, saved = volume.replication.synchronous, report.copy.roles
+    known = state or Synchronous()
+    # Any other node, also the standby, could make up roles in order to get the volume's tasks or end its data.
+    is_trusted = (known.is_restored or node_id == volume.node_id) and not _displaces(tx.view, volume, saved)
+    # An ordinary volume may have moved since its hosts saved that.
+    is_ordinary = saved.stage is Stage.OFF and not volume.is_on_drbd
+    found = decisions.rediscovered(state, report)
+    if is_trusted and saved.primary_id and not is_ordinary and found is not None and found != state:
+        if saved.stage is not Stage.OFF:
+            volume = replace(volume, settings=replace(volume.settings, standby=1, is_synchronous=True))
+        put(tx, volume, found)
+    elif node_id == volume.node_id and volume.is_on_drbd:
+        # A standby that is smaller than its primary cannot connect.
+        size_bytes = max(volume.settings.size_bytes, min(report.copy.size_bytes, MAX_SIZE_BYTES))
+        tx.update(replace(volume, settings=replace(volume.settings, size_bytes=size_bytes)))
+
+
+def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
+    """Whether the primary in these roles has another volume of that name, whose record no restore has outdated."""
+    other = view.volumes.get(volume_id(roles.primary_id, volume.spec.name))
+    restored_at = view.cluster.restored_at if view.cluster is not None else None
+    return other is not None and other.id != volume.id and (restored_at is None or other.created_at >= restored_at)
+
+
+def adopt(tx: Transaction, volume: Volume, reports: Reports) -> None:
+    """Makes the volume's node its primary: because it is to get a standby, or because a user or a host's proof has
+    put the volume there."""
+    former = volume.replication.synchronous
+    if former is not None and (former.is_restored or volume.is_on_drbd):
+        if former.is_restored or former.roles.primary_id == volume.node_id:
+            return
+    elif not volume.settings.is_synchronous or _must_wait(tx.view, volume) or _may_have_roles(tx, volume):
+        return
+    resource = former.roles.resource if former is not None else free_resource(tx.view, reports)
+    if resource is not None:
+        state = decisions.adopted(_above_saved(former or Synchronous(), tx.now), volume.node_id, resource)
+        put(tx, volume, state)
+
+
+def _must_wait(view: View, volume: Volume) -> bool:
+    if is_gone(view, volume.node_id) or why_incapable(view.nodes.find(volume.node_id)):
+        return True
+    op = steps.running_on(view, volume.id)
+    is_busy = op is not None and (op.spec.kind == "move" or volume.id in op.stops)
+    return is_busy or volume.is_missing or volume.restore.is_incomplete or bool(volume.replication.newer_node_id)
+
+
+def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
+    """Whether a restored swarm may yet hear that the volume has failed over. A new record would outrank that."""
+    restored_at = tx.view.cluster.restored_at if tx.view.cluster is not None else None
+    if restored_at is None or volume.created_at >= restored_at:
+        return False
+    return (
+        tx.now - max(restored_at, tx.view.nodes.find(volume.node_id).status.since or restored_at) < _REPORTED_AFTER
+    )
+
+
+def _above_saved(state: Synchronous, now: datetime) -> Synchronous:
+    """A volume that is restored from a backup has its uid again, but not its record, and former hosts still have
+    its roles. Generations that begin at the time in milliseconds are later than those."""
+    generation = max(state.roles.generation, int(now.timestamp() * 1000))
+    return replace(state, roles=replace(state.roles, generation=generation))
+
+
+def free_resource(view: View, reports: Reports) -> int | None:
+    """A number that no host is known to use. A volume keeps its own, as a former standby may still have it."""
+    states = [volume.replication.synchronous for volume in view.volumes.values()]
+    states += [each.state for each in (view.cluster.removed_standbys if view.cluster is not None else ())]
+    used = {state.roles.resource for state in states if state is not None}
+    used |= {report.copy.roles.resource for _, report in reports.all() if report.copy.metadata_generation}
+    return next((number for number in range(len(REPLICATION_PORTS)) if number not in used), None)
+
+
+def advance(tx: Transaction, volumes: Sequence[Volume], reports: Reports, wanted_standby_id: str) -> None:
+    """Takes the synchronous volumes that a group has on one node to their next records."""
+    members = [reports.member(tx.view, volume, wanted_standby_id) for volume in volumes]
+    states = decisions.advance(members, may_fail_over=False)
+    # Whether the group could run on the standby's node is costly to find out, and rarely matters.
+    failing_over = decisions.advance(members, may_fail_over=True)
+    if failing_over != states and _may_fail_over(tx.view, volumes[0]):
+        states = [replace(state, move_target_id="") for state in failing_over]
+        for volume in volumes:
+            _interrupt_operations(tx, volume)
+    _announce_failover(tx, volumes, states[0].roles.primary_id)
+    for volume, state in zip(volumes, states, strict=True):
+        put(tx, volume, state)
+
+
+def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: str) -> None:
+    """Queues a notification if the standby takes over, and no user has asked for that."""
+    first, cluster = volumes[0], tx.view.cluster
+    before = first.replication.synchronous or Synchronous()
+    is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
+    if cluster is None or not is_taken_over or steps.running_on(tx.view, first.id) is not None:
+        return
+    names = abridged(sorted(each.spec.name for each in volumes))
+    way = f"from {hostname_of(tx.view, first)} to {name_of_node(tx.view, primary_id)}"
+    told = Notification(
+        event="failover",
+        id=f"volume/{first.uid}/failover",
+        severity=Severity.WARNING,
+        time=tx.now,
+        title=f"Volume{'s' * (len(volumes) > 1)} {names} failed over {way}",
+        text="The standby had every acknowledged write, and the tasks continue there.",
+    )
+    tx.update(replace(cluster, notifications=cluster.notifications.with_queued([told])))
+
+
+def _may_fail_over(view: View, volume: Volume) -> bool:
+    """A volume without tasks that vanishes from a working host is most likely being removed."""
+    group = group_of(view, volume)
+    has_tasks = any(task.is_wanted for slot in group.slots for task in view.tasks.by_slot(*slot))
+    return (has_tasks or is_gone(view, volume.node_id)) and not failover_obstacle(view, group)
+
+
+def _interrupt_operations(tx: Transaction, volume: Volume) -> None:
+    for op in steps.unfinished(tx.view):
+        if volume.id in op.spec.volumes:
+            failed = steps.aborted(op, f"it was interrupted by the failover of volume {volume.spec.name}")
+            tx.update(replace(failed, spec=replace(op.spec, volumes=())))
+
+
+def waits_for_tasks(volume: Volume, report: SyncReport | None) -> bool:
+    """Whether the primary has to unmount the volume, in order to put DRBD below it or to take that away."""
+    state = volume.replication.synchronous
+    if state is None or report is None or report.copy.roles != state.roles or state.intent is not Intent.NONE:
+        return False
+    stage = Stage.OFF if report.copy.metadata_generation else Stage.ALONE
+    return state.roles.stage is stage and report.copy.is_in_use
+
+
+def tasks_to_restart(view: View, volume: Volume, *, running: bool) -> list[Task]:
+    """The volume's tasks that are ``running``, if asked for, and those that would wait for DRBD in vain."""
+    is_ordinary = not (volume.settings.is_synchronous or volume.is_on_drbd)
+
+    def is_due(task: Task) -> bool:
+        if task.status.state is TaskState.RUNNING:
+            return running
+        return is_ordinary and any(each.is_synchronous and each.name == volume.spec.name for each in task.volumes)
+
+    if not (running or is_ordinary):
+        return []
+    return [task for task in tasks_using(view, volume) if task.is_wanted and is_due(task)]
+
+
+def restart(tx: Transaction, tasks: Sequence[Task]) -> None:
+    """Replaces the tasks. The next ones wait on the node until it has mounted the volume again."""
+    for task in tasks:
+        replace_tasks(tx, task.service_id, task.slot, task.node_id, _RESTART_REASON)

@@ -1,0 +1,81 @@
+"""What nodes have last said about their copies. It is in the leader's memory only. Pure."""
+
+from collections.abc import Iterable, Iterator
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.synchronous import Connection, Disk, Synchronous, SyncReport
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.manager.volume_data.roles.decisions import Member
+
+#: A step that fails may work a moment later, as while a host waits for its replication address.
+ERROR_GRACE_S = 30.0
+
+
+class Reports:
+    """The last report of each node."""
+
+    def __init__(self) -> None:
+        self._by_node: dict[str, dict[str, SyncReport]] = {}
+        #: By node id and uid: when the copy's present errors began, and the last one.
+        self._errors: dict[str, dict[str, tuple[float, str]]] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._by_node)
+
+    def clear(self) -> None:
+        """Forgets everything."""
+        self._by_node, self._errors = {}, {}
+
+    def put(self, node_id: str, reports: Iterable[SyncReport], now_s: float) -> bool:
+        """Takes all copies of a node. Returns whether anything has changed."""
+        before, new = self._by_node.pop(node_id, {}), {report.uid: report for report in reports}
+        known = self._errors.pop(node_id, {})
+        if new:
+            self._by_node[node_id] = new
+            errors = ((uid, text) for uid, report in new.items() if (text := _error(report)))
+            self._errors[node_id] = {uid: (known.get(uid, (now_s, ""))[0], text) for uid, text in errors}
+        return new != before
+
+    def get(self, node_id: str, uid: str) -> SyncReport | None:
+        """None if the node has said nothing about that volume."""
+        return self._by_node.get(node_id, {}).get(uid)
+
+    def all(self) -> Iterator[tuple[str, SyncReport]]:
+        """Each report with the id of its node."""
+        return ((node_id, report) for node_id, reports in self._by_node.items() for report in reports.values())
+
+    def lasting_error(self, node_id: str, uid: str, now_s: float, for_s: float = ERROR_GRACE_S) -> str:
+        """The copy's error if it has had one for that long; else empty."""
+        since_s, text = self._errors.get(node_id, {}).get(uid, (now_s, ""))
+        return text if now_s - since_s >= for_s else ""
+
+    def lost_primaries(self, view: View) -> set[str]:
+        """The nodes to which a current standby has lost its connection."""
+        states = ((volume.uid, volume.replication.synchronous) for volume in view.volumes.values())
+        return {
+            state.roles.primary_id
+            for uid, state in states
+            if state is not None
+            and state.is_current
+            and (standby := self.get(state.roles.standby_id, uid)) is not None
+            and standby.copy.connection is not Connection.CONNECTED
+        }
+
+    def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> Member:
+        """The volume as ``decisions`` needs it."""
+        state = volume.replication.synchronous or Synchronous()
+        roles = state.roles
+        return Member(
+            state,
+            primary=self.get(roles.primary_id, volume.uid),
+            standby=self.get(roles.standby_id, volume.uid),
+            is_primary_down=is_gone(view, roles.primary_id),
+            is_standby_down=is_gone(view, roles.standby_id),
+            is_wanted=volume.settings.is_synchronous,
+            wanted_standby_id=wanted_standby_id,
+        )
+
+
+def _error(report: SyncReport) -> str:
+    return report.copy.error or ("its disk has failed" if report.copy.disk is Disk.DISKLESS else "")

@@ -1,0 +1,69 @@
+"""The SynchronousVolumes service: reads the caller's node from its certificate, and passes the call on."""
+
+import re
+from typing import Annotated, Any, TypeVar
+
+import msgspec
+
+from pyswarm.common.decoding import UNREADABLE_DATA
+from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.security.tls import peer_identity
+from pyswarm.common.types.synchronous import FenceAnswer, FenceRequest, SyncReport
+from pyswarm.manager.volume_data.synchronous.loop import SynchronousLoop
+from pyswarm.proto.errors import errors_to_caller
+from pyswarm.proto.v1 import synchronous_pb2 as pb
+from pyswarm.proto.v1 import synchronous_pb2_grpc
+
+T = TypeVar("T")
+#: Hosts also report the volumes that they once had.
+_Reports: Any = Annotated[list[SyncReport], msgspec.Meta(max_length=4 * len(REPLICATION_PORTS))]
+#: Far below the largest ``Count``, above which a stored record could not be read again.
+_MAX_GENERATION = 2**60
+_ID = re.compile("[A-Za-z0-9]{0,64}")
+
+
+class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
+    """Every manager serves this; one that does not lead answers with the leader's address."""
+
+    def __init__(self, loop: SynchronousLoop) -> None:
+        self._loop = loop
+
+    def add_to(self, server: Any) -> None:
+        """Serves the calls on that server."""
+        synchronous_pb2_grpc.add_SynchronousVolumesServicer_to_server(self, server)
+
+    async def Report(self, request: pb.ReportRequest, context: Any) -> Any:
+        """Notes what the node's DRBD shows."""
+        async with errors_to_caller(context):
+            reports: list[SyncReport] = _decoded(request.reports, _Reports)
+            for report in reports:
+                _check(report)
+            self._loop.report(peer_identity(context).node_id, reports)
+            return pb.ReportReply()
+
+    async def Fence(self, request: pb.FenceCall, context: Any) -> Any:
+        """Answers whether the node may go on without its peer."""
+        async with errors_to_caller(context):
+            verdict = await self._loop.fence(
+                peer_identity(context).node_id, _decoded(request.request, FenceRequest)
+            )
+            return pb.FenceReply(answer=msgspec.msgpack.encode(FenceAnswer(verdict=verdict)))
+
+
+def _check(report: SyncReport) -> None:
+    """A restored swarm stores what a report says, and counts on from it."""
+    roles = report.copy.roles
+    if roles.resource >= len(REPLICATION_PORTS):
+        raise InvalidArgument(f"the number of a resource must be below {len(REPLICATION_PORTS)}")
+    if roles.generation >= _MAX_GENERATION:
+        raise InvalidArgument(f"a generation must be below {_MAX_GENERATION}")
+    if not all(map(_ID.fullmatch, (report.uid, roles.primary_id, roles.standby_id, roles.chosen_id))):
+        raise InvalidArgument("a report has an invalid ID")
+
+
+def _decoded(body: bytes, of: type[T]) -> T:
+    try:
+        return msgspec.msgpack.decode(body, type=of)
+    except UNREADABLE_DATA as exc:
+        raise InvalidArgument(f"the request cannot be decoded: {exc}") from exc

@@ -1,0 +1,87 @@
+"""Warns where a change leaves a synchronous standby without its use, or is not applied to it. Pure."""
+
+from collections.abc import Iterable, Iterator
+
+from pyswarm.common.types import Service, Volume, VolumeSpec
+from pyswarm.common.volumes.settings import is_sync
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.groups import group_of, next_task
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
+from pyswarm.manager.resources.volume_records.mounts import follows, named_volumes
+from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+
+
+def warnings_for(view: View, volume: Volume) -> Iterator[str]:
+    """What a user should know who gives the volume a synchronous standby."""
+    name, group = volume.spec.name, group_of(view, volume)
+    yield from _too_few_managers(view, name)
+    # ``compose up`` has just been warned about the service, and may be about to update the other volumes.
+    mounts = (spec for service in group.services.values() for spec, _ in _mounted(view, service))
+    if not any(spec.name == name and is_sync(spec.options.get("standby", "")) for spec in mounts):
+        yield from _used_with(name, (v.spec.name for v in group.volumes[1:] if not v.settings.is_synchronous))
+    if volume.replication.standby_node_id:
+        yield f"the asynchronous standby of volume {name} is deleted, and all data is sent again"
+
+
+def service_warnings(view: View, service: Service, former: Service | None) -> Iterator[str]:
+    """For a service that was just created, or updated from ``former``."""
+    if not service.spec.task_template.container_spec.mounts or (former and _layout(former) == _layout(service)):
+        return
+    yield from kept_standbys(view, service)
+    synchronous, others = list[str](), list[str]()
+    for spec, volume in _mounted(view, service):
+        is_asked = is_sync(spec.options.get("standby", ""))
+        has_one = volume is not None and volume.settings.is_synchronous
+        (synchronous if has_one or is_asked else others).append(spec.name)
+        if volume is None and is_asked:
+            yield from _too_few_managers(view, spec.name)
+    for name in synchronous[:1]:
+        yield from _used_with(name, others)
+        if not follows(service.spec.pyswarm):
+            yield f"volume {name} cannot fail over while {service.spec.name} has --volume-placement free"
+        elif sum(map(Fitness(service, {}).meets_constraints, view.nodes.values())) < 2:
+            yield f"volume {name} cannot fail over, as no second node meets the constraints of {service.spec.name}"
+        elif sum(map(Fitness(service, {}).matches, view.nodes.values())) < 2:
+            yield f"volume {name} cannot fail over, as no second node can run the image of {service.spec.name}"
+
+
+def kept_standbys(view: View, service: Service) -> Iterator[str]:
+    """For each mount that asks a volume with a synchronous standby for another kind, or for none."""
+    for spec, volume in _mounted(view, service):
+        standby = spec.options.get("standby")
+        if volume is not None and volume.settings.is_synchronous and standby and not is_sync(standby):
+            update = f"pyswarm volume update --standby {standby.strip()} {volume_ref(view, volume)}"
+            yield f"volume {spec.name} keeps its synchronous standby despite its mount: to end it, run '{update}'"
+
+
+def _layout(service: Service) -> tuple[object, ...]:
+    """All of a service that a failover depends on."""
+    template = service.spec.task_template
+    constraints = template.placement.constraints if template.placement is not None else ()
+    return template.container_spec.mounts, constraints, follows(service.spec.pyswarm)
+
+
+def _mounted(view: View, service: Service) -> Iterator[tuple[VolumeSpec, Volume | None]]:
+    """The named volumes of the service's first slot, each with its record if it exists."""
+    for spec in named_volumes(with_image_volumes(view.volumes.values(), next_task(service, 1))):
+        claimed = [volume for volume in volumes_named(view, spec.name) if volume.has_data and volume.claims]
+        own = [volume for volume in claimed if any(c.service_name == service.spec.name for c in volume.claims)]
+        yield spec, next(iter(own or claimed), None)
+
+
+def _too_few_managers(view: View, name: str) -> Iterator[str]:
+    if (managers := len(view.nodes.managers())) < 3:
+        yield (
+            f"the swarm has {managers} of the 3 managers that volume {name} needs: without a manager's host it "
+            "cannot fail over, and its writes wait if that host has the standby; run 'pyswarm node promote NODE'"
+        )
+
+
+def _used_with(name: str, others: Iterable[str]) -> Iterator[str]:
+    for other in others:
+        yield (
+            f"volume {name} fails over by itself only once volume {other}, which is used together with it, has a "
+            "synchronous standby too"
+        )

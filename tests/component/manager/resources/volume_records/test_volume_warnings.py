@@ -1,0 +1,114 @@
+"""Warnings about volumes that an update empties, or lets two tasks write to."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.swarm import service_spec
+from support.volume_hosts import running
+
+from pyswarm.common.types import (
+    ContainerSpec,
+    NodeAvailability,
+    NodeSpec,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskSpec,
+    UpdateConfig,
+)
+from pyswarm.common.types.container import Driver, Mount, VolumeOptions
+from pyswarm.common.types.service import Endpoint, PortConfig
+from pyswarm.manager.control.volumes.warnings import volume_warnings
+from pyswarm.manager.resources.volume_records import keep
+
+START_FIRST = UpdateConfig(order="start-first")
+
+
+def volume(source: str = "data", target: str = "/data", read_only: bool = False, **options: str) -> Mount:
+    driver = VolumeOptions(driver_config=Driver(name="local", options=options)) if options else None
+    return Mount(type="volume", source=source, target=target, read_only=read_only, volume_options=driver)
+
+
+def spec_with(*mounts: Mount, **fields: Any) -> ServiceSpec:
+    container = ContainerSpec(image="postgres:16", mounts=mounts)
+    return ServiceSpec(name="pg", task_template=TaskSpec(container_spec=container), **fields)
+
+
+@pytest.mark.parametrize(
+    ("mount", "warned"),
+    [
+        (volume(), True),
+        (volume("data-{{.Task.Slot}}"), True),
+        (volume("data-{{.Node.Hostname}}"), True),
+        (volume(type="nfs", device=":/export"), True),
+        (volume(read_only=True), False),
+        (volume("data-{{.Task.ID}}"), False),
+        (volume(type="tmpfs", device="tmpfs"), False),
+        (Mount(type="tmpfs", target="/data"), False),
+    ],
+)
+def test_start_first_is_a_risk_where_both_tasks_write_to_one_volume(mount: Mount, warned: bool) -> None:
+    found = volume_warnings(Service(id="s", spec=spec_with(mount, update_config=START_FIRST)), ())
+    assert [text.partition(":")[0] for text in found] == ["service pg has the update order start-first"] * warned
+    assert volume_warnings(Service(id="s", spec=spec_with(mount, update_config=UpdateConfig())), ()) == []
+
+
+def test_the_order_of_rollbacks_counts_unless_a_host_port_makes_tasks_stop_first() -> None:
+    service = Service(id="s", spec=spec_with(volume(), rollback_config=START_FIRST))
+    (warning,) = volume_warnings(service, ())
+    assert "rollback order start-first: the old and the new task write to volume data" in warning
+    port = PortConfig(target_port=5432, published_port=5432, publish_mode="host")
+    assert volume_warnings(replace(service, endpoint=Endpoint(ports=(port,))), ()) == []
+
+
+@pytest.mark.parametrize(
+    ("mount", "declared", "where"),
+    [
+        (volume(""), (), "/data"),
+        (volume(""), ("/data",), "/data"),
+        (volume(), ("/data/db",), "/data/db (a VOLUME of the image)"),
+        (volume(target="/data/"), ("/data",), None),
+        (Mount(type="tmpfs", target="/data"), ("/data/",), None),
+        (volume("", read_only=True), (), None),
+        (volume("", type="none", o="bind", device="/srv"), (), None),
+    ],
+)
+def test_anonymous_volumes_are_named(mount: Mount, declared: tuple[str, ...], where: str | None) -> None:
+    found = volume_warnings(Service(id="s", spec=spec_with(mount)), declared)
+    expected = [f"service pg has an anonymous volume at {where}"] if where else []
+    assert [text.partition(":")[0] for text in found] == expected
+
+
+async def test_a_volume_of_the_image_is_found_on_a_node_and_named_except_when_scaling() -> None:
+    async with running(2) as (cluster, (_, two)):
+        two.engine.image_store.add("postgres:16", b"layer", Volumes={"/var/lib/postgresql/data": {}})
+        client, said = cluster.client(), list[str]()
+        service = await client.create_service(spec_with(), warn=said.append)
+        assert ["at /var/lib/postgresql/data (a VOLUME of the image)" in text for text in said] == [True]
+        forced = replace(service.spec.task_template, force_update=1)
+        for spec, warnings in (
+            (service.spec, 1),
+            (replace(service.spec, mode=service_spec("pg", 2).mode), 0),
+            (replace(service.spec, task_template=forced), 1),
+            (spec_with(volume(target="/var/lib/postgresql/data")), 0),
+        ):
+            said.clear()
+            service = await client.update_service(service.id, service.version.index, spec, warn=said.append)
+            assert len(said) == warnings
+
+
+async def test_a_new_service_that_cannot_reach_the_data_of_an_earlier_one_says_so() -> None:
+    async with running(2) as (cluster, (one, _)):
+        client, said, spec = cluster.client(), list[str](), spec_with(volume())
+        earlier = await client.create_service(spec)
+        task = Task(id="t", service_id=earlier.id, service_name="pg", slot=1, spec=spec.task_template)
+        await cluster.store.update(lambda tx: keep(tx, task, one.identity.node_id))
+        await client.remove_service("pg")
+        await client.create_service(spec, warn=said.append)
+        assert said == []
+        await client.remove_service("pg")
+        node = await client.get_node("h1")
+        await client.update_node("h1", node.version.index, NodeSpec(availability=NodeAvailability.DRAIN))
+        await client.create_service(spec, warn=said.append)
+        assert [text.partition(",")[0] for text in said] == ["an earlier service pg kept data in h1/data"]

@@ -1,0 +1,88 @@
+"""The default schedule on a real leader, with a node whose jobs only answer."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+from support.job_hosts import JobCluster, running
+from support.managers import eventually
+
+from pyswarm.agent.volumes.jobs import Job
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.backup import BackupOrder, BackupResult, Snapshot, Survey
+from pyswarm.common.types.operation import Operation, OperationState
+from pyswarm.common.types.volume import Obstacle
+from pyswarm.manager.resources.volume_records import volume_id
+from pyswarm.manager.volume_data.backups import create, defaults, records
+from pyswarm.manager.volume_data.backups.loop import BackupLoop
+from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
+from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.operations.preemption import preempt
+
+
+@pytest.fixture
+async def swarm() -> AsyncIterator[JobCluster]:
+    """h1 has the volume ``data``."""
+    async with running(1, KINDS) as swarm:
+        node_id, claim = swarm.hosts[0].node_id, VolumeClaim(service_name="db", slot=1)
+        volume = Volume(volume_id(node_id, "data"), spec=VolumeSpec(name="data"), node_id=node_id, claims=(claim,))
+        await swarm.store.update(lambda tx: tx.create(replace(volume, uid="u", has_data=True)))
+        await ensure_recovery_key(swarm.store)
+        yield swarm
+
+
+def stored(swarm: JobCluster) -> Volume:
+    (volume,) = swarm.store.view.volumes.values()
+    return volume
+
+
+async def begin(swarm: JobCluster, survey: Survey | None) -> Operation:
+    max_pause_s = defaults.max_pause_s(stored(swarm))
+    return await swarm.store.update(
+        lambda tx: create.begin(tx, stored(swarm), max_pause_s=max_pause_s, survey=survey)
+    )
+
+
+async def test_a_busy_volume_is_paused_in_vain_only_once_for_each_limit(swarm: JobCluster) -> None:
+    pauses = []
+
+    async def too_short(job: Job[bytes]) -> bytes:
+        pauses.append(msgspec.msgpack.decode(job.request, type=BackupOrder).max_pause_s)
+        return msgspec.msgpack.encode(BackupResult(error="too short"))
+
+    swarm.hosts[0].on_job("backup.create", too_short)
+    for _ in range(2):
+        assert (await swarm.ended(await begin(swarm, Survey()))).error == "h1: too short"
+    assert (pauses, stored(swarm).unprotected) == ([4.75, 29.75, 0], Obstacle.BUSY)
+
+
+async def test_a_default_backup_is_in_nobodys_way(swarm: JobCluster) -> None:
+    async def endless(_job: Job[bytes]) -> bytes:
+        await asyncio.Event().wait()
+        return b""
+
+    swarm.hosts[0].on_job("backup.create", endless)
+    first = await begin(swarm, Survey())
+    await preempt(swarm.store, SystemClock(), stored(swarm).id)
+    assert swarm.store.view.operations.find(first.id).state is OperationState.CANCELLED
+
+    second = await begin(swarm, Survey())
+    manual = await begin(swarm, None)
+    assert (await swarm.ended(second)).state is OperationState.CANCELLED
+    await preempt(swarm.store, SystemClock(), stored(swarm).id)
+    assert swarm.store.view.operations.find(manual.id).state is OperationState.RUNNING
+
+
+async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: JobCluster) -> None:
+    async def answer(_job: Job[bytes]) -> bytes:
+        return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id="a" * 64)))
+
+    swarm.hosts[0].on_job("backup.create", answer)
+    swarm.cluster.owner.spawn(BackupLoop(swarm.store, SystemClock(), swarm.jobs, "leader").run(), "backups")
+    await begin(swarm, Survey(fingerprint="f"))
+    await eventually(lambda: records.listed(swarm.store.view), "the backup is recorded")
+    await swarm.store.update(lambda tx: tx.delete(stored(swarm)))
+    await eventually(lambda: records.listed(swarm.store.view)[0].expires_at, "the backup has an expiry")
