@@ -94,6 +94,9 @@ class FactFinder:
         paths = sorted({volume.spec.name for volume in view.volumes.values() if is_path(volume.spec.name)})
         nodes = (n for n in view.nodes.values() if read_by(n.description) >= features.HOST_PATHS)
         requests = {node.id: paths for node in nodes if paths and not node.status.is_away}
+        if not requests:
+            self._path_infos = {}
+            return
         answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
         self._path_infos = by_volume_id(requests, answers.replies)
 

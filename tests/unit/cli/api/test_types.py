@@ -46,6 +46,8 @@ def filled(cls: type, **fields: Any) -> Any:
                 return {value(kind.key_type): value(kind.value_type)}
             case inspect.EnumType():
                 return list(kind.cls)[-1]
+            case inspect.LiteralType():
+                return kind.values[-1]
         return SCALARS[type(kind)]
 
     return replace(value(inspect.type_info(cls)), **fields)
