@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import ParsedType, command, pass_client
+from pyswarm.cli.parsing.base import ParsedType, command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
@@ -97,6 +97,7 @@ def _names(client: Client) -> list[str]:
 @click.option("--quiet", "-q", is_flag=True, help="Only display names")
 @click.option("--format", "form", help="'json', 'table TEMPLATE' or a Go template")
 @pass_client
+@may_be_stale
 def ls(client: Client, quiet: bool, form: str | None) -> None:
     """List the targets of notifications."""
     found = client.get(_PATH)

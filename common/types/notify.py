@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Literal, Self
 
 from msgspec.structs import replace
@@ -13,6 +13,7 @@ from pyswarm.common.types.status import Severity
 
 #: The target of this name gets no messages. Its URL is called each minute.
 HEARTBEAT = "heartbeat"
+MAX_SILENCE_S = 24 * 3600
 #: Beyond this, the oldest undelivered notifications are dropped.
 MAX_QUEUED = 100
 MAX_URL_CHARS = 4096
@@ -87,6 +88,10 @@ class Notifications(Object, frozen=True):
     def receivers(self) -> tuple[NotifyTarget, ...]:
         """The targets that get messages."""
         return tuple(each for each in self.targets if each.name != HEARTBEAT)
+
+    def is_silent(self, now: datetime) -> bool:
+        """An end that is much further away than any silence lasts was set by a clock that has been corrected."""
+        return now < self.silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)
 
     def with_queued(self, notifications: Iterable[Notification]) -> Self:
         """Queues notifications for all receivers. None is told of its own failure."""

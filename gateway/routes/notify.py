@@ -7,7 +7,7 @@ from aiohttp import web
 
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.notify import Notifications, check_name, check_url
-from pyswarm.gateway.backend import BACKEND, Route, json_response
+from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -25,7 +25,7 @@ class _Silence(msgspec.Struct, rename="pascal"):
 async def listing(request: web.Request) -> web.Response:
     """Lists the targets, without their URLs."""
     control = await request.app[BACKEND].control()
-    reply = await control.call(calls.LIST_NOTIFIERS, pb.Empty())
+    reply = await control.call(calls.LIST_NOTIFIERS, pb.ListNotifiersRequest(stale=flag(request, "stale")))
     found = msgspec.msgpack.decode(reply.object, type=Notifications)
     targets = [
         {"Name": each.name, "Scheme": each.scheme, "FailingSince": each.failing_since, "Error": each.error}

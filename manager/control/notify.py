@@ -8,11 +8,19 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
-from pyswarm.common.types.notify import Notification, Notifications, NotifyTarget, check_name, check_url
+from pyswarm.common.types.notify import (
+    MAX_SILENCE_S,
+    Notification,
+    Notifications,
+    NotifyTarget,
+    check_name,
+    check_url,
+)
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.notify.child import Order
 from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
@@ -21,7 +29,6 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 MAX_TARGETS = 10
-MAX_SILENCE_S = 24 * 3600
 
 
 class NotifyControl:
@@ -33,13 +40,13 @@ class NotifyControl:
         self._clock = clock
         self._node_id = node_id
 
-    @handles(calls.LIST_NOTIFIERS)
-    async def list(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+    @handles(calls.LIST_NOTIFIERS, local=lambda request: request.stale)
+    async def list(self, request: pb.ListNotifiersRequest, _context: Context) -> pb.ObjectReply:
         """The targets with only the schemes of their URLs, and the end of a silence that lasts."""
-        await self._raft.read_barrier()
+        await wait_until_readable(self._store, self._raft, request.stale)
         stored = stored_in(self._store.view)
         shown = Notifications(targets=tuple(replace(each, url=f"{each.scheme}://") for each in stored.targets))
-        is_silent = stored.silent_until > timestamp(self._clock.now())
+        is_silent = stored.is_silent(timestamp(self._clock.now()))
         return object_reply(replace(shown, silent_until=stored.silent_until) if is_silent else shown)
 
     @handles(calls.ADD_NOTIFIER)

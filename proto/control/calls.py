@@ -193,7 +193,7 @@ LOGIN_REGISTRY = Call(
     "LoginRegistry", pb.LoginRegistryRequest, pb.Empty, IDEMPOTENT, "admin", always_fail_over=True
 )
 LOGOUT_REGISTRY = Call("LogoutRegistry", pb.RemoveRequest, pb.Empty, WRITE, "admin")
-LIST_NOTIFIERS = Call("ListNotifiers", pb.Empty, pb.ObjectReply, READ, None)
+LIST_NOTIFIERS = Call("ListNotifiers", pb.ListNotifiersRequest, pb.ObjectReply, READ, None)
 ADD_NOTIFIER = Call("AddNotifier", pb.NotifierRequest, pb.Empty, IDEMPOTENT, "admin", _NOTIFY_TIMEOUT_S)
 REMOVE_NOTIFIER = Call("RemoveNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin")
 TEST_NOTIFIER = Call("TestNotifier", pb.NotifierRequest, pb.Empty, WRITE, "admin", _NOTIFY_TIMEOUT_S)

@@ -188,6 +188,12 @@ class RecoveryKey(_message.Message):
     key: str
     def __init__(self, key: _Optional[str] = ...) -> None: ...
 
+class ListNotifiersRequest(_message.Message):
+    __slots__ = ("stale",)
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    stale: bool
+    def __init__(self, stale: _Optional[bool] = ...) -> None: ...
+
 class NotifierRequest(_message.Message):
     __slots__ = ("name", "url")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -405,7 +405,7 @@ class ControlStub:
                 _registered_method=True)
         self.ListNotifiers = channel.unary_unary(
                 '/pyswarm.v1.Control/ListNotifiers',
-                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListNotifiersRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
         self.AddNotifier = channel.unary_unary(
@@ -1623,7 +1623,7 @@ def add_ControlServicer_to_server(servicer, server):
             ),
             'ListNotifiers': grpc.unary_unary_rpc_method_handler(
                     servicer.ListNotifiers,
-                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.FromString,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ListNotifiersRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
             'AddNotifier': grpc.unary_unary_rpc_method_handler(
@@ -3781,7 +3781,7 @@ class Control:
             request,
             target,
             '/pyswarm.v1.Control/ListNotifiers',
-            pyswarm_dot_proto_dot_v1_dot_control__pb2.Empty.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ListNotifiersRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,
             channel_credentials,

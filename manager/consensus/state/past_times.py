@@ -18,8 +18,9 @@ T = TypeVar("T")
 #: The fields that a leader fills from its clock when something happens. Deadlines are up to those who set them.
 PAST_FIELDS = frozenset({
     "at", "checked_at", "completed_at", "copied_at", "created_at", "dependencies_met", "ended_at",
-    "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at", "restored_at",
-    "running_since", "seen_at", "since", "started_at", "unchanged_at", "updated_at", "verified_at",
+    "failing_since", "last_execution", "last_seen_at", "outdated_at", "previous_dependencies_met", "redated_at",
+    "resolved_at", "restored_at", "running_since", "seen_at", "since", "started_at", "unchanged_at",
+    "updated_at", "verified_at",
 })  # fmt: skip
 #: These are large, and have no times.
 _SKIPPED = frozenset({"spec", "previous_spec", "description", "endpoint"})

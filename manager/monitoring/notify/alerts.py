@@ -67,7 +67,7 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
     alerts = {each.id: each for each in stored.alerts if now - (each.resolved_at or now) < FLAP_WINDOW}
     told = []
     ages_s = dict(_unannounced(timers, alerts, now_s))
-    if now >= stored.silent_until and any(age_s >= ANNOUNCE_AFTER_S for age_s in ages_s.values()):
+    if not stored.is_silent(now) and any(age_s >= ANNOUNCE_AFTER_S for age_s in ages_s.values()):
         for key in (key for key, age_s in ages_s.items() if age_s >= GROUP_AFTER_S):
             alerts[key] = _alert(key, problems[key], alerts.pop(key, None), view)
             told.append(_announcement(alerts[key], problems[key], now))

@@ -23,6 +23,8 @@ from pyswarm.manager.consensus.state.past_times import PAST_FIELDS
 GOLDEN = Path(__file__).parents[3] / "golden" / "state" / "redated_backup_v5.hex"
 #: Deadlines, and the time of a task's status, which is by its node's clock.
 OTHER_FIELDS = {"expires_at", "next_run", "readmit_until", "retention_waits_until", "timestamp"}
+#: Likewise, and the time in a queued notification, by which its delivery is recognized.
+OTHER_FIELDS |= {"cached_until", "silent_until", "time"}
 DAY_S = 86_400
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import EPOCH, Cluster, Node, NodeDescription, NodeState, NodeStatus, timestamp
-from pyswarm.common.types.notify import Alert, Notification, Notifications, NotifyTarget, Queued
+from pyswarm.common.types.notify import MAX_SILENCE_S, Alert, Notification, Notifications, NotifyTarget, Queued
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
@@ -100,3 +100,8 @@ def test_the_encoding_has_not_changed() -> None:
 def test_no_url_is_in_a_reply_or_a_log() -> None:
     assert b"s3cret" not in encoded(CLUSTER)
     assert "s3cret" not in repr(CLUSTER.notifications)
+
+
+def test_a_silence_from_a_clock_that_was_ahead_does_not_last() -> None:
+    stored = Notifications(silent_until=timestamp(30 * MAX_SILENCE_S))
+    assert [stored.is_silent(timestamp(days * MAX_SILENCE_S)) for days in (0, 29, 30)] == [False, True, False]
