@@ -31,7 +31,8 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
         if can_set_aside(view, volume, copy):
             reason = f"{HELD}failover of volume {volume.spec.name}, until its outdated copy is set aside"
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
-    for path, node_id in sorted(outdated_paths(view)):
+    # On a node that is gone, the reason to wait is the data that is still recorded there.
+    for path, node_id in sorted(each for each in outdated_paths(view) if not is_gone(view, each[1])):
         remedy = f"use what is there with 'pyswarm volume adopt {on_host(node_id, path)}'"
         reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
         found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
