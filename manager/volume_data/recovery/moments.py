@@ -60,8 +60,12 @@ class CopyChooser:
     def is_mixed(self, volume: Volume, used: Mapping[str, Copy]) -> bool:
         """Whether a task writes it together with a volume that continues from another moment. ``used`` has the
         copies that a plan takes in place of the chosen ones."""
-        beside = (each for each in self._together[volume.id] if each.node_id == volume.node_id)
+        beside = [each for each in self._together[volume.id] if each.node_id == volume.node_id]
         found = {each.id: used.get(each.id) or next(iter(self.copies(each)), None) for each in beside}
+        # A promoted standby may have been written to since any backup.
+        promoted = {each.id for each in beside if each.replication.newer_node_id}
+        if promoted and any(copy and copy.backup for key, copy in found.items() if key not in promoted):
+            return True
         return found[volume.id] is not None and not is_one_moment(list(filter(None, found.values())))
 
     @cached_property

@@ -24,6 +24,8 @@ from support.simulated.world import World
 DIFFERENT_MOMENTS = "different moments"
 #: Begins the remedy for an unused volume that is in the way.
 _SAVE = "save"
+#: Likewise for a directory that the swarm does not know, as after its own restore.
+_RENAME = "rename it there"
 
 
 def suggested_in(text: str) -> list[list[str]]:
@@ -238,8 +240,18 @@ class Admin:
         """Runs the first command that a waiting task's error suggests, and clears the way for its repetition."""
         self._log.append(f"{task.service_name}.{task.slot} waits: {task.status.err}")
         if (commands := suggested_in(task.status.err)) and not self.follow(commands[0]):
-            for remedy in sorted({each for _, each in problems_in(self.output) if each.startswith(_SAVE)}):
-                self.follow_remedy(remedy)
+            for cause, remedy in sorted(set(problems_in(self.output))):
+                if remedy.startswith(_SAVE):
+                    self.follow_remedy(remedy)
+                elif remedy.startswith(_RENAME):
+                    self._rename(cause.split()[0])
+
+    def _rename(self, ref: str) -> None:
+        """As ``mv`` on that host."""
+        hostname, path = split_ref(ref)
+        volumes = self._world.host(hostname).volumes
+        self._log.append(f"$ ssh {hostname} mv {path} {path}.old")
+        volumes[f"{path}.old"] = volumes.pop(path)
 
     def follow(self, argv: list[str]) -> bool:
         """Runs a command that was suggested."""
