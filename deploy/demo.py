@@ -298,7 +298,7 @@ def scrape() -> None:
 
 def lose_host() -> float:
     """Cuts off the worker. Returns the seconds until its tasks ran elsewhere."""
-    heading("Every host serves Prometheus metrics. The leader's include those of nodes and services")
+    heading("Every host serves Prometheus metrics. With --service-metrics, also those of nodes and services")
     scrape()
     heading("The cable of h4 is pulled. Within seconds, its tasks run on the other hosts")
     run(HERE, f"{LAB_TOOL} cut h4")
