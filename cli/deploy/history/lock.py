@@ -42,9 +42,17 @@ def is_unsupported(error: DaemonError) -> bool:
 
 def ask_project(client: Client, project: str, rest: str, **query: str) -> Any:
     """Reads one of a project's endpoints."""
-    try:
+    with requiring_upgrade():
         return client.get(project_path(project, rest), **query)
+
+
+@contextmanager
+def requiring_upgrade() -> Iterator[None]:
+    """Says what to do if the manager's release lacks a project's endpoint."""
+    try:
+        yield
     except DaemonError as exc:
+        # A 404 without a code is that for an unknown path.
         if exc.status == 404 and not exc.code:
             raise CliError("this needs pyswarm 0.5, which 'pyswarm swarm upgrade' installs") from exc
         raise

@@ -4,10 +4,9 @@ import math
 import time
 from datetime import UTC, datetime
 from typing import Any
-from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.deploy.history.lock import project_path, requiring_upgrade
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
@@ -20,13 +19,8 @@ def ask(client: Client, project: str, verb: str, body: Any, until_s: float = mat
     """Asks again while a backup is in progress, until the monotonic time ``until_s``."""
     told = ""
     while True:
-        try:
-            answer = client.post(f"/pyswarm/projects/{quote(project, safe='')}/{verb}", body, **query)
-        except DaemonError as exc:
-            # A 404 without a code is that for an unknown path.
-            if exc.status == 404 and not exc.code:
-                raise CliError("this needs pyswarm 0.5, which 'pyswarm swarm upgrade' installs") from exc
-            raise
+        with requiring_upgrade():
+            answer = client.post(project_path(project, verb), body, **query)
         if not (running := answer.get("WaitsFor")) or time.monotonic() >= until_s:
             return answer
         if running != told:
