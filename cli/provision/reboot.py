@@ -193,7 +193,7 @@ class _Reboot:
             time.sleep(left_s)
 
     def _move_volumes(self) -> None:
-        """A move takes the other volumes of its tasks along, so the list is read anew after each."""
+        """A move takes the other volumes of its tasks along, so the list is read again after each."""
         tried: set[str] = set()
         while volume := next((each for each in self._movable() if each["Name"] not in tried), None):
             name, target = volume["Name"], reboot_plan.standby_of(volume)

@@ -43,7 +43,7 @@ class _Progress:
 
 
 class ZoneLoop(StoreLoop):
-    """Each zone has its own job, so that a provider that hangs delays no other. Waiting times begin anew with each
+    """Each zone has its own job, so that a provider that hangs delays no other. Waiting times restart with each
     leader, and so depend on no wall clock."""
 
     name = "zones"
