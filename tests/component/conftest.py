@@ -5,11 +5,13 @@ from pathlib import Path
 
 import aiohttp
 import pytest
-from support import conda_forge, programs
+from support import conda_forge, managers, programs
 from support.gateway_fakes import running_gateway
 from support.requests import Api
 from support.swarm import Swarm
 from support.user import User
+
+from pyswarm.common.security import tls
 
 
 @pytest.fixture
@@ -48,3 +50,12 @@ def each_stock_client(request: pytest.FixtureRequest, monkeypatch: pytest.Monkey
     """Runs a test with the ``docker`` that all tests use, and again with the newest release."""
     if request.param == "newest-client":
         monkeypatch.setattr(programs, "PATH", f"{conda_forge.program('docker').parent}:{programs.PATH}")
+
+
+@pytest.fixture
+def fixed_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps the flow-control windows of clients and managers small. gRPC otherwise grows them with the throughput
+    that it measures, and then takes a varying number of messages off their sender although nobody reads them."""
+    fixed = ("grpc.http2.bdp_probe", 0)
+    monkeypatch.setattr(tls, "CHANNEL_OPTIONS", (*tls.CHANNEL_OPTIONS, fixed))
+    monkeypatch.setattr(managers, "SERVER_OPTIONS", (*tls.SERVER_OPTIONS, fixed))

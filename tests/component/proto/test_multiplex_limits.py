@@ -13,7 +13,6 @@ from support.multiplex import SERVICE, EchoServer, raw_stream, refusal
 from support.pki import Pki
 
 from pyswarm.common.errors import OutcomeUnknown
-from pyswarm.common.security import tls
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.multiplex import ACCEPTED_KEY, caller, peers, server
 from pyswarm.proto.multiplex.caller import SILENT_LIMITS, Multiplexer
@@ -44,13 +43,6 @@ async def answers_alone(channel: grpc.aio.Channel) -> None:
 
 
 # -- memory and places ------------------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def fixed_window(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keeps a client's flow-control window small. gRPC otherwise grows it with the throughput that it measures,
-    and then takes a varying number of answers off the server although nobody reads them."""
-    monkeypatch.setattr(tls, "CHANNEL_OPTIONS", (*tls.CHANNEL_OPTIONS, ("grpc.http2.bdp_probe", 0)))
 
 
 @pytest.mark.usefixtures("fixed_window")

@@ -140,6 +140,7 @@ async def test_the_engine_learns_that_a_user_has_gone(tmp_path: Path) -> None:
         await eventually(lambda: host.open == 0, "the engine's connection is closed")
 
 
+@pytest.mark.usefixtures("fixed_window")
 async def test_a_slow_reader_slows_the_engine_down(tmp_path: Path) -> None:
     sent = 0
 

@@ -293,6 +293,7 @@ async def test_logs_that_cannot_be_read_are_named() -> None:
         )
 
 
+@pytest.mark.usefixtures("fixed_window")
 async def test_a_slow_client_slows_the_containers_logs_down() -> None:
     async with running(1) as (cluster, (host,)):
         task = await host.add(cluster, 1)
@@ -322,7 +323,7 @@ async def test_a_slow_client_slows_the_containers_logs_down() -> None:
         before = -1
         await until(still, "nothing more is read from the engine")
         # Some lines are still in buffers, such as those of the two connections.
-        assert 0 < given < 35
+        assert 0 < given < 20
         found = 0
         async for message in messages:
             found += sum(len(list(lines(chunk.frames))) for chunk in message.chunks)
