@@ -1,17 +1,16 @@
 """Runs the gateway with socket activation, as systemd would.
 
-The daemon holds the API's listening sockets. A gateway that nobody uses ends, which frees a quarter of a worker's
-memory. Connections then wait in the sockets while the daemon starts the next one.
+The daemon holds the API's listening sockets. A gateway that nobody uses ends, which frees a fifth of a manager's
+memory and a quarter of a worker's. Connections then wait in the sockets while the daemon starts the next one.
 """
 
 import asyncio
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
 
 from pyswarm.common.docker.raw_errors import raw_error
-from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child
@@ -20,8 +19,8 @@ from pyswarm.daemon.state import Folders
 
 #: The gateway ends after this long without a connection.
 IDLE_S = 120.0
-#: How soon a promoted node has its gateway running, if no client comes first.
-_ROLE_INTERVAL_S = 5.0
+#: A manager's stays longer, so that the commands of one sitting do not wait for its start.
+MANAGER_IDLE_S = 600.0
 
 
 class Gateway:
@@ -31,13 +30,12 @@ class Gateway:
         self,
         options: Options,
         containers: socket.socket,
-        node_info: Callable[[], Awaitable[NodeInfo]],
         idle_s: float = IDLE_S,
+        manager_idle_s: float = MANAGER_IDLE_S,
     ) -> None:
         self._options = options
         self._folders = Folders(options.data_dir, options.run_dir)
-        self._node_info = node_info
-        self._idle_s = idle_s
+        self._idle_s, self._manager_idle_s = idle_s, manager_idle_s
         self._api = bind_socket(self._folders.api_socket, options.socket_group)
         self._listeners = (self._api, containers)
         self._fds = tuple(listener.fileno() for listener in self._listeners)
@@ -67,7 +65,8 @@ class Gateway:
         options, folders = self._options, self._folders
         tcp = ("--tcp", *map(str, endpoint_of(options.api_addr)), *(options.tls or ())) if options.api_addr else ()
         return (
-            *("--listen-fds", *map(str, self._fds), "--idle-s", str(self._idle_s)),
+            *("--listen-fds", *map(str, self._fds)),
+            *("--idle-s", str(self._idle_s), "--manager-idle-s", str(self._manager_idle_s)),
             *("--run-dir", str(folders.run.absolute()), "--node-socket", str(folders.node_socket)),
             *("--log-level", options.log_level, *tcp),
         )
@@ -86,15 +85,12 @@ class Gateway:
                     connection.send(response, socket.MSG_DONTWAIT)
 
     async def _needed(self) -> None:
-        """Returns when a connection waits, or this node is a manager."""
+        """Returns when a connection waits."""
         loop, waiting = asyncio.get_running_loop(), asyncio.Event()
         for fd in self._fds:
             loop.add_reader(fd, waiting.set)
         try:
-            while not waiting.is_set() and (await self._node_info()).role != "manager":
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(_ROLE_INTERVAL_S):
-                        await waiting.wait()
+            await waiting.wait()
         finally:
             for fd in self._fds:
                 loop.remove_reader(fd)

@@ -97,7 +97,7 @@ async def run(options: Options) -> None:
     try:
         await metrics.start(options.metrics_addr)
         server = await serve_node_control(node, folders.node_socket, changes)
-        gateway = Gateway(options, held, node.info)
+        gateway = Gateway(options, held)
         try:
             gateway.start()
             await node.start()

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound
+from pyswarm.common.errors import InvalidArgument, Leaderless, NotFound, PyswarmError, Unavailable
 from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import ContainerStatus, Task
 from pyswarm.gateway.backend import Backend
@@ -32,6 +32,22 @@ async def locate(backend: Backend, info: NodeInfo, ref: str) -> Location | None:
 async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:
     """The URL of a node's engine on this host. Raises Unavailable when the node cannot be reached."""
     return info.engine if node_id == info.node_id else await (await backend.control(info)).reach_engine(node_id)
+
+
+async def has_execs_elsewhere(backend: Backend) -> bool:
+    """Whether another node may still have an exec instance that only this gateway can find, such as a detached
+    one. Engines forget an instance some minutes after its end."""
+    for exec_id, node_id in list(backend.execs_elsewhere.items()):
+        try:
+            engine = await (await backend.control()).reach_engine(node_id)
+            await backend.engine.get_json(engine, f"/exec/{exec_id}/json")
+        except Unavailable:
+            return True
+        except PyswarmError:
+            backend.execs_elsewhere.pop(exec_id, None)
+        else:
+            return True
+    return False
 
 
 def container_of(task: Task) -> str:

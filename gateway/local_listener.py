@@ -37,11 +37,12 @@ class LocalListener:
         while True:
             await asyncio.sleep(idle_s / _CHECKS)
             # Nothing is awaited between the last check and the close, so no connection is accepted in between.
-            if self._is_idle(idle_s) and await may_end() and self._is_idle(idle_s):
+            if self.is_idle(idle_s) and await may_end() and self.is_idle(idle_s):
                 self.close()
                 return
 
-    def _is_idle(self, idle_s: float) -> bool:
+    def is_idle(self, idle_s: float) -> bool:
+        """Whether there was no connection for ``idle_s``."""
         if self._api.connections:
             self._used_at_s = self._loop.time()
         return self._loop.time() - self._used_at_s >= idle_s

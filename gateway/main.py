@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import math
 import signal
 import sys
 from collections.abc import Sequence
@@ -20,6 +21,7 @@ from pyswarm.gateway.auth.tls_listener import OwnAuthority, TLSFiles, TLSListene
 from pyswarm.gateway.backend import Backend
 from pyswarm.gateway.cluster import ClusterAccess
 from pyswarm.gateway.connector import ManagerConnector
+from pyswarm.gateway.container_location import has_execs_elsewhere
 from pyswarm.gateway.engine import EngineProxy
 from pyswarm.gateway.local_listener import LocalListener
 from pyswarm.gateway.node_client import NodeClient
@@ -32,7 +34,14 @@ _SHUTDOWN_S = 2.0
 
 
 async def serve(
-    fds: Sequence[int], idle_s: float, run_dir: str, node_socket: str, parent_pipe: int, tcp: Sequence[str]
+    fds: Sequence[int],
+    *,
+    idle_s: float,
+    manager_idle_s: float,
+    run_dir: str,
+    node_socket: str,
+    parent_pipe: int,
+    tcp: Sequence[str],
 ) -> int:
     """Serves the API until told to stop, the daemon is gone, or it is idle. Returns the exit code."""
     stop = asyncio.Event()
@@ -69,8 +78,9 @@ async def serve(
         # A join goes on after its client has gone.
         await tasks.ended()
         try:
-            # On a manager, the first answer has to be quick too.
-            return (await node.info()).role != "manager"
+            if (await node.info()).role == "manager" and not listener.is_idle(manager_idle_s):
+                return False
+            return not await has_execs_elsewhere(backend)
         except PyswarmError:
             return False
 
@@ -95,6 +105,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="pyswarm.gateway", description="Docker's HTTP API for one pyswarm node.")
     parser.add_argument("--listen-fds", required=True, nargs="+", type=int, metavar="FD", help="listening sockets")
     parser.add_argument("--idle-s", required=True, type=float, help="end after so long without a connection")
+    parser.add_argument("--manager-idle-s", type=float, default=math.inf, help="the same on a manager [never]")
     parser.add_argument("--run-dir", required=True, help="the daemon's directory of sockets and pid files")
     parser.add_argument("--node-socket", required=True, help="the daemon's own socket")
     parser.add_argument(
@@ -115,11 +126,12 @@ def main() -> None:
     code = uvloop.run(
         serve(
             arguments.listen_fds,
-            arguments.idle_s,
-            arguments.run_dir,
-            arguments.node_socket,
-            arguments.parent_pipe,
-            arguments.tcp,
+            idle_s=arguments.idle_s,
+            manager_idle_s=arguments.manager_idle_s,
+            run_dir=arguments.run_dir,
+            node_socket=arguments.node_socket,
+            parent_pipe=arguments.parent_pipe,
+            tcp=arguments.tcp,
         )
     )
     sys.exit(code)

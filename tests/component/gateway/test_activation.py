@@ -2,6 +2,7 @@
 
 import asyncio
 import stat
+import time
 from functools import partial
 from pathlib import Path
 
@@ -11,7 +12,6 @@ from msgspec.structs import replace
 from support.gateway_fakes import FakeNode, run
 from support.managers import eventually
 
-from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.listener import bind_socket
 from pyswarm.daemon.controlserver import serve_node_control
@@ -30,25 +30,15 @@ async def ping(path: Path) -> bytes:
         writer.close()
 
 
-class Worker(FakeNode):
-    """Counts how often the gateway asks for its role."""
-
-    asked = 0
-
-    async def info(self) -> NodeInfo:
-        self.asked += 1
-        return self.state
-
-
-async def test_a_workers_gateway_ends_and_comes_back_and_a_managers_stays(tmp_path: Path) -> None:
+async def test_an_idle_gateway_ends_and_comes_back_and_a_managers_stays_longer(tmp_path: Path) -> None:
     options = Options(data_dir=str(tmp_path), run_dir=str(tmp_path))
-    folders, node = Folders(options.data_dir, options.run_dir), Worker("unix:///nonexistent.sock")
+    folders, node = Folders(options.data_dir, options.run_dir), FakeNode("unix:///nonexistent.sock")
     node.state = replace(node.state, local_state="active", role="worker")
     pid_file, for_containers = tmp_path / "gateway.pid", tmp_path / "containers.sock"
     folders.api_socket.touch()  # left behind by a daemon that was killed
     server = await serve_node_control(node, folders.node_socket, TaskGroupOwner("test"))
     with bind_socket(for_containers) as containers:
-        gateway = Gateway(options, containers, node.info, idle_s=0.2)
+        gateway = Gateway(options, containers, idle_s=0.2, manager_idle_s=1.5)
         gateway.start()
         try:
             assert stat.S_IMODE(folders.api_socket.stat().st_mode) in (0o600, 0o660)
@@ -58,9 +48,11 @@ async def test_a_workers_gateway_ends_and_comes_back_and_a_managers_stays(tmp_pa
             await eventually(lambda: not pid_file.exists(), "it ends again")
             node.state = replace(node.state, role="manager")
             assert await ping(folders.api_socket) == b"200"
-            pid, asked = pid_file.read_text(), node.asked
-            await eventually(lambda: node.asked > asked + 3, "it was idle several times")
-            assert pid_file.read_text() == pid
+            used_at_s = time.monotonic()
+            assert await ping(folders.api_socket) == b"200"
+            await eventually(lambda: not pid_file.exists(), "a manager's ends too")
+            assert time.monotonic() - used_at_s >= 1.5
+            assert await ping(folders.api_socket) == b"200"
         finally:
             await gateway.stop()
             await server.stop(grace=None)
@@ -72,7 +64,7 @@ async def test_a_client_is_told_when_the_gateway_does_not_start(tmp_path: Path) 
     options = Options(data_dir=str(tmp_path), run_dir=str(tmp_path))
     api_socket = Folders(options.data_dir, options.run_dir).api_socket
     with bind_socket(tmp_path / "containers.sock") as containers:
-        gateway = Gateway(options, containers, Worker("").info, idle_s="no number")
+        gateway = Gateway(options, containers, idle_s="no number")
         gateway.start()
         try:
             code, _, error = await run("pyswarm", "service", "ls", PYSWARM_HOST=f"unix://{api_socket}")

@@ -19,6 +19,7 @@ from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NA
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, frame
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ContainerStatus, Task, TaskState, TaskStatus
+from pyswarm.gateway.container_location import has_execs_elsewhere
 
 HERE, THERE = "a" * 64, "b" * 64
 EXEC = "e" * 64
@@ -34,6 +35,7 @@ class Engine:
         self.container = container
         self.seen: list[str] = []
         self.inspected: dict[str, Any] = {}
+        self.has_exec = True
 
     async def __call__(self, reader: StreamReader, writer: StreamWriter) -> None:
         try:
@@ -59,7 +61,9 @@ class Engine:
         if path == "/version":
             return 200, VERSION
         if path.startswith("/exec/"):
-            return 200, {"ExitCode": 3, "Running": False}
+            return (
+                (200, {"ExitCode": 3, "Running": False}) if self.has_exec else (404, {"message": "No such exec"})
+            )
         named = path.split("/")[2]
         if not self.container.startswith(named):
             return 404, {"message": f"No such container: {named}"}
@@ -114,6 +118,19 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
         yield Api(rig, session, (here, there))
     for server in servers:
         server.close()
+
+
+async def test_a_gateway_is_needed_until_the_other_engine_has_forgotten_a_process(api: Api) -> None:
+    backend, engines = api.rig.backend, api.rig.control.engines
+    await api("POST", f"/containers/{HERE}/exec", {"Cmd": ["sh"]})
+    assert not await has_execs_elsewhere(backend)
+    await api("POST", f"/containers/{THERE}/exec", {"Cmd": ["sh"]})
+    assert await has_execs_elsewhere(backend)
+    api.there.has_exec = False
+    reachable, engines[api.task.node_id] = engines[api.task.node_id], "unix:///nonexistent.sock"
+    assert await has_execs_elsewhere(backend)
+    engines[api.task.node_id] = reachable
+    assert not await has_execs_elsewhere(backend)
 
 
 @pytest.mark.parametrize("ref", [THERE, THERE[:12], "web.1." + "t" * 25])
