@@ -22,7 +22,7 @@ from netbench.generated import generated
 from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
-from pyswarm.overlay.api import LocalNetwork, Overlay
+from pyswarm.overlay.api import LocalNetwork, Overlay, OverlayParts
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 
 CLIENT = "client"
@@ -40,7 +40,7 @@ class Programmer:
         self._applied: Fence = (0, 0)
         self._changed = asyncio.Event()
         self._turn = 0
-        self.overlay = Overlay(
+        self._parts = OverlayParts(
             node_id=node_id,
             underlay_addr=addr,
             clock=SystemClock(),
@@ -50,6 +50,7 @@ class Programmer:
             on_draining=lambda _task_ids: None,
             on_applied=self._take,
         )
+        self.overlay = Overlay(self._parts)
 
     def _take(self, fence: Fence, _asked: bool) -> None:
         self._applied = fence
@@ -71,7 +72,7 @@ class Programmer:
     async def look(self) -> float:
         """Returns the seconds of a check of everything that finds nothing to do."""
         started = time.perf_counter()
-        await self.overlay.forwarding.check()
+        await self._parts.forwarding.check()
         return time.perf_counter() - started
 
     def failures(self) -> float:

@@ -16,7 +16,7 @@ from pyswarm.daemon.addresses import port_of
 from pyswarm.daemon.hostsettings import HostSettings
 from pyswarm.daemon.membership.former_nodes import proofs_for
 from pyswarm.daemon.state import Folders, Membership
-from pyswarm.overlay.api import Overlay, TunnelPaths
+from pyswarm.overlay.api import Overlay, OverlayParts, TunnelPaths
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient
 from pyswarm.overlay.etcd.controller import EtcdAssignment
@@ -56,7 +56,7 @@ class MemberServices:
         self._on_new_addr = on_new_addr
         self._on_roots = on_roots
         self._on_removed = on_removed
-        self.overlay = Overlay(
+        parts = OverlayParts(
             node_id=membership.node_id,
             underlay_addr=membership.effective_data_path_addr,
             clock=clock,
@@ -76,6 +76,7 @@ class MemberServices:
             on_applied=lambda fence, asked: self.agent.applied(fence, asked=asked),
             on_failure=on_failure,
         )
+        self.overlay = Overlay(parts)
         self._watcher = EtcdWatcher(
             EtcdClient((), EtcdTLS.of_identity(identity)), self.overlay.update, clock=clock, collectors=collectors
         )

@@ -23,6 +23,7 @@ from pyswarm.overlay.api import (
     LocalNetwork,
     Overlay,
     OverlayError,
+    OverlayParts,
     Sender,
     TunnelPaths,
     host_routes,
@@ -43,7 +44,9 @@ def _state(raw: dict[str, Any]) -> OverlayState:
     )
 
 
-async def _obey(overlay: Overlay, collectors: CollectorRegistry, command: str, value: Any) -> Any:
+async def _obey(
+    overlay: Overlay, parts: OverlayParts, collectors: CollectorRegistry, command: str, value: Any
+) -> Any:
     match command:
         case "update":
             overlay.update(_state(value))
@@ -68,17 +71,17 @@ async def _obey(overlay: Overlay, collectors: CollectorRegistry, command: str, v
         case "leave mesh":
             await overlay.leave_mesh()
         case "key":
-            assert overlay.wireguard is not None
-            return overlay.wireguard.key
+            assert parts.wireguard is not None
+            return parts.wireguard.key
         case "rotate":
-            assert overlay.wireguard is not None
-            overlay.wireguard.rotate(delay_s=0)
+            assert parts.wireguard is not None
+            parts.wireguard.rotate(delay_s=0)
         case "prune":
             await overlay.prune(value)
         case "leftovers":
             return await remove_leftover_devices()
         case "reconcile":
-            if failed := (await overlay.forwarding.check()).failed:
+            if failed := (await parts.forwarding.check()).failed:
                 raise OverlayError(failed[0].text)
         case "check":
             return json.loads(msgspec.json.encode(await overlay.check()))
@@ -101,7 +104,7 @@ async def main(node_id: str, underlay_addr: str, transport: str, directory: str 
     """Answers until standard input ends. With a ``directory`` for its files, the host can run WireGuard."""
     collectors = CollectorRegistry()
     # The resync comes later than any test waits, so that repairs can only be due to the kernel's reports.
-    overlay = Overlay(
+    parts = OverlayParts(
         node_id=node_id,
         underlay_addr=underlay_addr,
         clock=SystemClock(),
@@ -112,13 +115,14 @@ async def main(node_id: str, underlay_addr: str, transport: str, directory: str 
         transport=transport,
         tunnel_paths=TunnelPaths(Path(directory, "key"), Path(directory)) if directory else None,
     )
+    overlay = Overlay(parts)
     await overlay.start()
     reader = asyncio.StreamReader(limit=1 << 24)
     await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
     while line := await reader.readline():
         command, value = json.loads(line)
         try:
-            answer = {"ok": await _obey(overlay, collectors, command, value)}
+            answer = {"ok": await _obey(overlay, parts, collectors, command, value)}
         except PyswarmError as exc:
             answer = {"error": str(exc)}
         print(json.dumps(answer), flush=True)

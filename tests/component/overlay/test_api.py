@@ -3,7 +3,7 @@
 import pytest
 from support.virtual_clock import VirtualClock
 
-from pyswarm.overlay import api
+from pyswarm.overlay import api, parts
 from pyswarm.overlay.dns.service import NameService
 from pyswarm.overlay.enginerules.service import EngineRules
 from pyswarm.overlay.etcd.model import OverlayState, Synced
@@ -35,15 +35,15 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Calls:
             made.compared.append(kind.__name__)
 
         quiet = {"start": lambda _self: None, "stop": nothing, "resync": resync}
-        monkeypatch.setattr(api, kind.__name__, type(kind.__name__, (kind,), quiet | methods))
+        monkeypatch.setattr(parts, kind.__name__, type(kind.__name__, (kind,), quiet | methods))
 
-    for kind in (VipService, ShapingService, EngineRules, api.HostFirewall, api.AntiSpoofing, NameUpdates):
+    for kind in (VipService, ShapingService, EngineRules, parts.HostFirewall, parts.AntiSpoofing, NameUpdates):
         part(kind)
     part(Forwarding, follow=lambda _self, *, at_once: made.followed_at_once.append(at_once))
-    monkeypatch.setattr(api, "remove_leftover_tables", lambda: None)
+    monkeypatch.setattr(parts, "remove_leftover_tables", lambda: None)
     part(NameService, start=nothing)
     part(NftMonitor, stop=lambda _self: None)
-    part(api.SelfCheck, run=nothing)
+    part(parts.SelfCheck, run=nothing)
     return made
 
 
@@ -52,13 +52,14 @@ async def no_engine() -> api.EngineView:
 
 
 def overlay(clock: VirtualClock) -> api.Overlay:
-    return api.Overlay(
+    made = parts.OverlayParts(
         node_id="n1",
         underlay_addr="192.0.2.1",
         clock=clock,
         ask_engine=no_engine,
         on_draining=lambda _task_ids: None,
     )
+    return api.Overlay(made)
 
 
 async def test_published_ports_follow_at_once_each_time_that_the_leader_asks(calls: Calls) -> None:
@@ -80,7 +81,7 @@ async def test_everything_in_the_kernel_is_compared_regularly(calls: Calls) -> N
     try:
         for _ in range(2):
             calls.compared.clear()
-            await clock.advance(api.RESYNC_S)
+            await clock.advance(parts.RESYNC_S)
             assert sorted(calls.compared) == [
                 "AntiSpoofing",
                 "EngineRules",

@@ -1,0 +1,337 @@
+"""Builds the parts of the overlay, connects them to each other, and starts and stops them in order.
+
+Each part has a loop and a thread for the kernel of its own: forwarding, virtual IPs, bandwidth limits,
+anti-spoofing, replication, the engine's rules, and the host's firewall.
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from prometheus_client import CollectorRegistry
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import Finding
+from pyswarm.overlay.antispoof.service import AntiSpoofing
+from pyswarm.overlay.applied import AppliedState
+from pyswarm.overlay.checks.hostcheck import HostCheck
+from pyswarm.overlay.checks.pathcheck import PathCheck
+from pyswarm.overlay.checks.selfcheck import SelfCheck
+from pyswarm.overlay.datapath import overlay_mtu, uses_forwarder
+from pyswarm.overlay.desired import DesiredState
+from pyswarm.overlay.dns.service import RESOLV_CONF, NameService
+from pyswarm.overlay.enginerules.service import AskEngine, EngineRules
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import Synced
+from pyswarm.overlay.forwarding.reconcile import Reconciler
+from pyswarm.overlay.forwarding.service import Forwarding
+from pyswarm.overlay.kernelthread import KernelThread
+from pyswarm.overlay.leftovers import (
+    remove_devices_of_other_transport,
+)
+from pyswarm.overlay.linux.address import put_local_addr
+from pyswarm.overlay.mesh.firewall.service import HostFirewall
+from pyswarm.overlay.mesh.leftover_tables import remove_leftover_tables
+from pyswarm.overlay.mesh.reconcile import MeshReconciler
+from pyswarm.overlay.mesh.service import MeshService
+from pyswarm.overlay.metrics import OverlayMetrics
+from pyswarm.overlay.nameupdates import NameUpdates
+from pyswarm.overlay.nftmonitor import NftMonitor
+from pyswarm.overlay.order import UpdateOrder
+from pyswarm.overlay.proxy.access_log import AccessLog
+from pyswarm.overlay.proxy.metrics import RequestMetrics
+from pyswarm.overlay.proxy.process import HaproxyProcess
+from pyswarm.overlay.proxy.request_log import RequestLog
+from pyswarm.overlay.proxy.service import ProxyService
+from pyswarm.overlay.reachability.service import Reachability
+from pyswarm.overlay.repairs import Repairs
+from pyswarm.overlay.replication.service import ReplicationService
+from pyswarm.overlay.shaping.service import ShapingService
+from pyswarm.overlay.transport.choice import Transports
+from pyswarm.overlay.transport.encrypted import Encrypted
+from pyswarm.overlay.transport.udp import Udp
+from pyswarm.overlay.transport.vxlan import Vxlan
+from pyswarm.overlay.types.network import (
+    RESOLVER_ADDR,
+    RESOLVER_PORT,
+)
+from pyswarm.overlay.types.proxy import ProxyRoute
+from pyswarm.overlay.vips.service import VipService
+from pyswarm.overlay.wireguard.relaying import Relaying, tunnel_probe
+from pyswarm.overlay.wireguard.service import TunnelPaths, WireGuard
+
+RESYNC_S = 30.0
+
+
+class OverlayParts:
+    """The parts of this host's data plane. Only `overlay.api.Overlay` calls them."""
+
+    def __init__(
+        self,
+        *,
+        node_id: str,
+        underlay_addr: str,
+        clock: Clock,
+        ask_engine: AskEngine,
+        collectors: CollectorRegistry | None = None,
+        data_path_port: int = 4789,
+        mtu: int = 0,
+        transport: str = "auto",
+        resync_s: float = RESYNC_S,
+        dns_addr: str = RESOLVER_ADDR,
+        dns_port: int = RESOLVER_PORT,
+        dns_holder_socket: Path | None = None,
+        resolv_conf: str = RESOLV_CONF,
+        upstream_dns: Sequence[str] = (),
+        tunnel_paths: TunnelPaths | None = None,
+        proxy_run_dir: Path | None = None,
+        access_log: Path | None = None,
+        on_proxy_error: Callable[[str], None] = lambda _reason: None,
+        on_draining: Callable[[frozenset[str]], None],
+        on_wireguard: Callable[[str, str], None] = lambda _key, _error: None,
+        on_applied: Callable[[tuple[int, int], bool], None] = lambda _fence, _asked: None,
+        on_failure: Callable[[str, BaseException], None] | None = None,
+    ) -> None:
+        self.node_id = node_id
+        self._userspace = uses_forwarder(transport)
+        self.transports = Transports((Udp if self._userspace else Vxlan)(data_path_port, mtu))
+        self._on_wireguard = on_wireguard
+        #: The tunnel of encrypted networks; None on a host that cannot have one.
+        self.wireguard: WireGuard | None = None
+        self.relaying: Relaying | None = None
+        if tunnel_paths is not None and not self._userspace:
+            encrypted = Encrypted(data_path_port, mtu)
+            self.wireguard = WireGuard(
+                node_id=node_id,
+                underlay_addr=underlay_addr,
+                transport=encrypted,
+                paths=tunnel_paths,
+                clock=clock,
+                collectors=collectors,
+                on_change=on_wireguard,
+                on_namespace=self._tunnel_changed,
+                on_failure=on_failure,
+            )
+            probe = tunnel_probe(str(self.wireguard.device.namespace), self.wireguard.device.name)
+            self.relaying = Relaying(node_id, clock, probe, tunnel_paths.run_dir / "relays.json", self._relay)
+            encrypted = msgspec.structs.replace(encrypted, relayed=self.relaying.relayed)
+            self.transports = msgspec.structs.replace(self.transports, encrypted=encrypted)
+        self.dns_addr = dns_addr
+        self._clock = clock
+        self._resync_s = resync_s
+        self._tasks = TaskGroupOwner("overlay", on_failure)
+        self.thread = KernelThread("overlay-netlink")
+        self.desired = DesiredState()
+        self.applied_state = AppliedState(on_applied)
+        self._metrics = OverlayMetrics(collectors)
+        self._repairs = Repairs(clock, self._metrics)
+        self.proxy: ProxyService | None = None
+        if proxy_run_dir is not None:
+            self.proxy = ProxyService(
+                HaproxyProcess(proxy_run_dir, clock),
+                clock,
+                on_applied=self.applied_state.ports_applied,
+                on_error=on_proxy_error,
+                on_draining=on_draining,
+                on_failure=on_failure,
+            )
+        self.requests = RequestMetrics(collectors)
+        self._request_log: RequestLog | None = None
+        if proxy_run_dir is not None and access_log is not None:
+            self._request_log = RequestLog(proxy_run_dir, self.requests, AccessLog(access_log), clock)
+        order = UpdateOrder()
+        reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
+        #: Networks and published ports in the kernel.
+        self.forwarding = Forwarding(
+            clock=clock,
+            thread=self.thread,
+            reconciler=reconciler,
+            mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self.thread.run),
+            desired=self.desired,
+            order=order,
+            on_routes=self._routes_applied,
+            metrics=self._metrics,
+            repairs=self._repairs,
+            longest_retry_s=resync_s,
+            on_failure=on_failure,
+        )
+        self.name_service = NameService(
+            clock=clock,
+            collectors=collectors,
+            put_addr=lambda: self.thread.run(lambda: put_local_addr(dns_addr)),
+            addr=dns_addr,
+            port=dns_port,
+            holder_socket=dns_holder_socket,
+            resolv_conf=resolv_conf,
+            upstream_dns=upstream_dns,
+            network_names=lambda: (network.name for network in self.forwarding.attached),
+            on_failure=on_failure,
+        )
+        self.vips = VipService(
+            collectors, self.name_service.tables_loaded, on_failure, on_repaired=self._repairs.add, clock=clock
+        )
+        self.shaping = ShapingService(collectors, self._repairs.add, on_failure)
+        self.antispoof = AntiSpoofing(clock, self._repairs.add, on_failure)
+        self._engine_rules = EngineRules(
+            clock=clock,
+            thread=KernelThread("overlay-engine-rules"),
+            ask=ask_engine,
+            on_repaired=self._engine_repaired,
+            on_failure=on_failure,
+        )
+        self.firewall = HostFirewall(clock, on_failure)
+        self.replication = ReplicationService(
+            node_id=node_id,
+            underlay_addr=underlay_addr,
+            clock=clock,
+            transport=lambda: self.transports.encrypted,
+            on_change=self.firewall.resync,
+            on_failure=on_failure,
+        )
+        self.name_updates = NameUpdates(
+            desired=self.desired,
+            order=order,
+            applied_state=self.applied_state,
+            forwarding=self.forwarding,
+            vips=self.vips,
+            names=self.name_service,
+            on_failure=on_failure,
+        )
+        self.reachability = Reachability(
+            node_id=node_id,
+            clock=clock,
+            vxlan_mtu=lambda addr: overlay_mtu(addr, mtu),
+            state=lambda: self.desired.state,
+            attached=lambda: self.forwarding.attached,
+            routes=reconciler.routed.of,
+            on_change=self._route_to,
+        )
+        self.paths = PathCheck(
+            node_id=node_id,
+            underlay_addr=underlay_addr,
+            transports=self._current_transports,
+            metrics=self._metrics,
+            state=lambda: self.desired.state,
+            attached=lambda: self.forwarding.attached,
+        )
+        self.hosts = HostCheck(node_id, underlay_addr, self._current_transports, lambda: self.forwarding.attached)
+        self.selfcheck = SelfCheck(
+            node_id=node_id,
+            clock=clock,
+            metrics=self._metrics,
+            repairs=self._repairs,
+            state=lambda: self.desired.state,
+            resolver=(dns_addr, dns_port),
+            hosts=self.hosts,
+            paths=self.paths,
+            idle=self.vips.idle_addrs,
+            pids=self.vips.pids,
+            check_networks=self.forwarding.check,
+            check_other_parts=(
+                self.vips.check,
+                self.shaping.check,
+                self.antispoof.check,
+                self._engine_rules.check,
+                self.firewall.check,
+                self.reachability.check,
+            ),
+        )
+        self._nft_monitor = NftMonitor(
+            self._resync_tables, self.vips.damaged, self._engine_rules.resync, self.firewall.resync
+        )
+
+    async def start(self) -> None:
+        """Starts watching, repairing and answering names. A network is touched only once it is attached."""
+        with suppress(OverlayError):  # the passes report what is wrong with nftables
+            await asyncio.to_thread(remove_leftover_tables)
+        await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
+        if self.wireguard is not None:
+            await self.wireguard.start()
+        elif self._userspace:
+            self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
+        if self.proxy is not None:
+            self.proxy.start()
+        if self._request_log is not None:
+            self._tasks.spawn(self._request_log.run(), "request-log")
+        self.forwarding.start()
+        self._nft_monitor.start()
+        self._engine_rules.start()
+        self.firewall.start()
+        self.replication.start()
+        self.shaping.start()
+        self.antispoof.start()
+        self.vips.start()
+        self.name_updates.start()
+        await self.name_service.start()
+        self._tasks.spawn(self._resync(), "resync")
+        self._tasks.spawn(self.antispoof.keep_lease(), "antispoof-lease")
+        self._tasks.spawn(self.reachability.run(), "reachability")
+        if self.relaying is not None:
+            self._tasks.spawn(self.relaying.run(), "relaying")
+        self._tasks.spawn(self.selfcheck.run(), "probe")
+
+    async def stop(self) -> None:
+        """Stops watching and answering names. The data plane stays in place, so containers go on talking."""
+        await self.name_service.stop()
+        self._nft_monitor.stop()
+        await self._tasks.stop()
+        await self.name_updates.stop()
+        await self.vips.stop()
+        await self.shaping.stop()
+        await self.antispoof.stop()
+        await self._engine_rules.stop()
+        await self.replication.stop()
+        await self.firewall.stop()
+        await self.forwarding.stop()
+        if self.proxy is not None:
+            await self.proxy.stop()
+        if self.wireguard is not None:
+            await self.wireguard.stop()
+
+    def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
+        """The leader's write counts as applied only when the proxy has followed the mesh."""
+        self.requests.retain({route.service_name for route in routes})
+        if self.proxy is not None:
+            self.proxy.update(routes, synced)
+        else:
+            self.applied_state.ports_applied(synced)
+
+    def _route_to(self, node_ids: frozenset[str]) -> None:
+        self.transports = msgspec.structs.replace(self.transports, direct=node_ids)
+        self.forwarding.resync()
+
+    def _relay(self, relayed: Mapping[str, int]) -> None:
+        if isinstance(encrypted := self.transports.encrypted, Encrypted):
+            encrypted = msgspec.structs.replace(encrypted, relayed=relayed)
+            self.transports = msgspec.structs.replace(self.transports, encrypted=encrypted)
+            self._tunnel_changed()
+
+    def _tunnel_changed(self) -> None:
+        self.forwarding.resync()
+        self.replication.resync()
+
+    def _current_transports(self) -> Transports:
+        return self.transports
+
+    async def _resync(self) -> None:
+        """Has everything compared regularly, as a report of the kernel can be lost."""
+        while True:
+            await self._clock.sleep(self._resync_s)
+            for part in (self.vips, self.shaping, self._engine_rules, self.firewall):
+                part.resync()
+            self._resync_tables()
+
+    def _resync_tables(self) -> None:
+        self.forwarding.resync()
+        self.antispoof.resync()
+        self.replication.resync()
+
+    def _engine_repaired(self, found: list[Finding]) -> None:
+        """Reports the engine's rules that were put back, and starts a pass: the mesh may have a substitute for
+        some of them, which has to go."""
+        self._metrics.repairs.inc(len(found))
+        self._repairs.add(found)
+        self.forwarding.resync()
