@@ -21,7 +21,7 @@ from servicebench import agents, certificates, heartbeats  # noqa: E402 - the fo
 from servicebench.create_remove import REPLICAS, CreateRemove  # noqa: E402
 from servicebench.engines import bench_engines  # noqa: E402
 from servicebench.false_alarms import bench_leader_lost, bench_paused, replaced_table  # noqa: E402
-from servicebench.footprint import bench_footprint  # noqa: E402
+from servicebench.footprint import ROWS, bench_footprint  # noqa: E402
 from servicebench.growth import bench_growth  # noqa: E402
 from servicebench.idle import bench_idle, bench_idle_with_tasks  # noqa: E402
 from servicebench.lost import bench_lost  # noqa: E402
@@ -46,6 +46,7 @@ def main() -> None:
     parser.add_argument("--repeat", type=int, default=1, help="rounds of each comparison [1]")
     parts = (*PARTS, ENGINES, FOOTPRINT, GROWTH, IDLE)
     parser.add_argument("--only", type=some_of(parts), default=PARTS, help=f"some of {','.join(parts)}")
+    parser.add_argument("--rows", type=some_of(ROWS), default=ROWS, help=f"for 'footprint': of {','.join(ROWS)}")
     parser.add_argument("--engine", default="own,26,28", help="for 'engines': as 'lab up' takes them [own,26,28]")
     parser.add_argument("--agents", type=int, default=1_000, help="how many send heartbeats [1000]")
     parser.add_argument("--hosts", type=int, default=30, help="for 'leader', at least 3 [30]")
@@ -60,7 +61,7 @@ def main() -> None:
             _show(results, bench_engines(args.engine, args.repeat))
         if FOOTPRINT in args.only:
             log("measuring: footprint")
-            results["footprint"] = bench_footprint(HOSTS, args.repeat, max(args.replicas))
+            results["footprint"] = bench_footprint(HOSTS, args.repeat, max(args.replicas), args.rows)
         if GROWTH in args.only:
             log("measuring: growth")
             results["growth"] = bench_growth()

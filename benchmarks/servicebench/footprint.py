@@ -1,11 +1,12 @@
 """Measures what pyswarm costs a small server, with the settings of ``swarm create``, beside Docker Swarm.
 
-To save time, the tasks of the last round stay and become part of those with which the hosts are idle, and these
-end with the labs.
+Memory is read after the starts, so that it includes what they leave behind. To save time, the tasks with which the
+hosts are idle end with the labs.
 """
 
 import time
 from collections import defaultdict
+from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -16,10 +17,11 @@ from servicebench import memory
 from servicebench.accounts import Accounts
 from servicebench.create_remove import prepare
 from servicebench.idle import HOST_SECONDS, IDLE_WITH, SETTLE_S, percent
-from servicebench.operations import create_service, remove_service, scale_service, spec_of
+from servicebench.operations import create_service, remove_service
 from servicebench.systems import Systems, both_systems
 from servicebench.table import account_table, aligned
 
+ROWS = ("client", "start", "memory", "idle")
 _CREATE_OPTIONS = ("--encrypted", "--volume-backup-every", "1h")
 _SERVICE = "many"
 _CONTROL_PLANE = ("pyswarmd", "manager", "etcd")
@@ -30,18 +32,22 @@ _IDLE_STEP_S = 15.0
 Rows = defaultdict[str, list[float]]
 
 
-def bench_footprint(hosts: int, repeat: int, replicas: int) -> dict[str, Any]:
-    """Prints the table, and returns its medians with the figures of all rounds."""
+def bench_footprint(hosts: int, repeat: int, replicas: int, wanted: Container[str]) -> dict[str, Any]:
+    """Prints the table of the ``wanted`` `ROWS`, and returns its medians with the figures of all rounds."""
     rows: Rows = defaultdict(list)
     with both_systems(hosts, init_options=_CREATE_OPTIONS) as systems:
         systems.pyswarm.wait_etcd()
         prepare(systems)
         try:
             for number in range(repeat):
-                _memory(systems, rows)
-                _clients(systems, rows)
-                _start(systems, rows, number, replicas, keep=number == repeat - 1)
-            _idle(systems, rows, repeat, hosts * IDLE_WITH)
+                if "client" in wanted:
+                    _clients(systems, rows)
+                if "start" in wanted:
+                    _start(systems, rows, number, replicas)
+            if "memory" in wanted:
+                _memory(systems, rows, repeat)
+            if "idle" in wanted:
+                _idle(systems, rows, repeat, hosts * IDLE_WITH)
         finally:
             lines = [[row, f"{median(found, 2):g}", *(f"{x:.2f}" for x in found)] for row, found in rows.items()]
             rounds = [f"round {number + 1}" for number in range(repeat)]
@@ -50,11 +56,12 @@ def bench_footprint(hosts: int, repeat: int, replicas: int) -> dict[str, Any]:
     return {row: {"median": median(found, 2), "all": found} for row, found in rows.items()}
 
 
-def _memory(systems: Systems, rows: Rows) -> None:
-    for role, used in memory.with_a_site(systems.pyswarm).items():
-        rows[f"private memory of a {role}, MiB"].append(used.pop("together"))
-        for kind, mib in used.items():
-            rows[f"  {role}: {kind}"].append(mib)
+def _memory(systems: Systems, rows: Rows, repeat: int) -> None:
+    for by_role in memory.with_a_site(systems.pyswarm, repeat):
+        for role, used in by_role.items():
+            rows[f"private memory of a {role}, MiB"].append(used.pop("together"))
+            for kind, mib in used.items():
+                rows[f"  {role}: {kind}"].append(mib)
 
 
 def _clients(systems: Systems, rows: Rows) -> None:
@@ -64,28 +71,28 @@ def _clients(systems: Systems, rows: Rows) -> None:
     rows["pyswarm service ls over docker service ls"].append(found["ratio"])
 
 
-def _start(systems: Systems, rows: Rows, number: int, replicas: int, *, keep: bool) -> None:
+def _start(systems: Systems, rows: Rows, number: int, replicas: int) -> None:
     took_s, spent = {}, {}
     for name, cluster in systems.in_turn(number):
         accounts = Accounts(cluster.lab.prefix)
         took_s[name] = create_service(cluster, _SERVICE, replicas)
         spent[name] = accounts.read()
-        if not keep:
-            remove_service(cluster, _SERVICE)
+        remove_service(cluster, _SERVICE)
     log(f"\n{account_table(spent)}\n")
     for name in ("pyswarm", "swarm"):
         rows[f"starting {replicas} tasks, {name}, s"].append(took_s[name])
     rows[f"starting {replicas} tasks, over Docker Swarm"].append(took_s["pyswarm"] / took_s["swarm"])
     ours_s = sum(spent["pyswarm"].get(kind, 0.0) for kind in _CONTROL_PLANE)
     rows["processor time of pyswarmd, managers and etcd for that, s"].append(ours_s)
+    rows["  of which pyswarmd"].append(spent["pyswarm"]["pyswarmd"])
 
 
 def _idle(systems: Systems, rows: Rows, repeat: int, replicas: int) -> None:
     """Measures both systems in the same minutes, each by its own processes."""
-    log(f"scaling both systems to {replicas} tasks")
+    log(f"starting {replicas} tasks in both systems")
     both = dict(systems.in_turn(0))
     for cluster in both.values():
-        scale_service(cluster, spec_of(_SERVICE, replicas))
+        create_service(cluster, _SERVICE, replicas)
     time.sleep(SETTLE_S)
 
     def one_round(number: int) -> dict[str, dict[str, float]]:

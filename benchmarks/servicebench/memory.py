@@ -6,12 +6,14 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
+from storebench.figures import log
 from support.cluster import Cluster
 
+from pyswarm.daemon.gateway import MANAGER_IDLE_S
 from servicebench.accounts import ENGINE_KINDS, kind_of
-from servicebench.operations import SLEEPER, must, poll, remove_service, spec_of
+from servicebench.operations import LIMIT_S, SLEEPER, must, poll, remove_service, spec_of
 
-SETTLE_S = 3.0
+_STEP_S = 5.0
 _SERVICE = "site"
 
 
@@ -39,10 +41,10 @@ def by_role(cluster: Cluster) -> dict[str, dict[str, float]]:
     }
 
 
-def with_a_site(cluster: Cluster) -> dict[str, dict[str, float]]:
+def with_a_site(cluster: Cluster, repeat: int) -> list[dict[str, dict[str, float]]]:
     """Returns the memory by role while every host runs the proxy, and a task of a service with a domain.
 
-    Waits until the worker's gateway, which served its join, has ended.
+    Waits once until the gateways have ended by themselves, and then reads the memory ``repeat`` times.
     """
     labels = {"pyswarm.domain": "site.test", "pyswarm.domain.port": "80"}
     spec = spec_of(_SERVICE, len(cluster.hosts), Labels=labels)
@@ -56,8 +58,25 @@ def with_a_site(cluster: Cluster) -> dict[str, dict[str, float]]:
         ),
         "every host runs haproxy and a task",
     )
-    poll(lambda: "gateway" not in cluster.processes(cluster.hosts[-1]), "the worker's idle gateway ends")
-    time.sleep(SETTLE_S)
-    used = by_role(cluster)
+    in_use = private_mib(cluster, cluster.ask)
+    log("waiting until the idle gateways have ended, which takes ten minutes on managers")
+    poll(
+        lambda: not any(_gateway_will_end(cluster, host) for host in cluster.hosts),
+        "the idle gateways end",
+        every_s=_STEP_S,
+        limit_s=MANAGER_IDLE_S + LIMIT_S,
+    )
+    found = []
+    for _ in range(repeat):
+        time.sleep(_STEP_S)
+        found.append({**by_role(cluster), "manager in use": {"together": in_use["together"]}})
     remove_service(cluster, _SERVICE)
-    return used
+    return found
+
+
+def _gateway_will_end(cluster: Cluster, host: str) -> bool:
+    """Whether a gateway runs, unless it is a manager's of a release up to 0.4, which stays."""
+    with suppress(KeyError, OSError):  # it has ended
+        command = Path(f"/proc/{cluster.processes(host)['gateway']}/cmdline").read_text()
+        return host not in cluster.managers or "--manager-idle-s" in command
+    return False

@@ -24,14 +24,16 @@ SUBNET = "10.77.0.0/20"
 LIMIT_S = 300.0
 #: A request costs the manager a few milliseconds, which at twenty a second would show in the measurement.
 POLL_S = 0.1
+#: Many tasks are polled for less often, up to once a second for a hundred, as each takes longer than this.
+_POLL_PER_TASK_S, _LONGEST_POLL_S = 0.01, 1.0
 
 
-def poll(done: Callable[[], bool], what: str, every_s: float = POLL_S) -> None:
+def poll(done: Callable[[], bool], what: str, every_s: float = POLL_S, limit_s: float = LIMIT_S) -> None:
     """Polls until ``done`` returns True, at the same pace for all systems."""
-    until_s = time.monotonic() + LIMIT_S
+    until_s = time.monotonic() + limit_s
     while not done():
         if time.monotonic() > until_s:
-            raise SystemExit(f"not within {LIMIT_S:g} s: {what}")
+            raise SystemExit(f"not within {limit_s:g} s: {what}")
         time.sleep(every_s)
 
 
@@ -69,7 +71,8 @@ def create_service(cluster: Cluster, name: str, replicas: int, host: str = "") -
 
 
 def _poll_running(cluster: Cluster, name: str, replicas: int) -> None:
-    poll(lambda: _running_count(cluster, name) >= replicas, f"{replicas} tasks of {name} run")
+    every_s = min(max(POLL_S, replicas * _POLL_PER_TASK_S), _LONGEST_POLL_S)
+    poll(lambda: _running_count(cluster, name) >= replicas, f"{replicas} tasks of {name} run", every_s)
 
 
 def _running_count(cluster: Cluster, name: str) -> int:
