@@ -11,6 +11,7 @@ from pyswarm.agent.engine.api import TASK_LABEL, ContainerInfo, ContainerMount
 from pyswarm.agent.engine.endpoints import EGRESS, host_ports
 from pyswarm.agent.engine.healthcheck import failure_output, health_status
 from pyswarm.agent.engine.hostconfig import has_net_admin
+from pyswarm.common.docker.container_states import RUNNING_STATES
 
 _NEVER = "0001-01-01T00:00:00Z"
 
@@ -58,7 +59,7 @@ def info_of_listed(container: DockerContainer) -> ContainerInfo:
         id=container.id,
         name=names[0].lstrip("/"),
         task_id=str(container["Labels"].get(TASK_LABEL, "")),
-        running=container["State"] in ("running", "paused", "restarting"),
+        running=container["State"] in RUNNING_STATES,
         paused=container["State"] == "paused",
         health="unhealthy" if "(unhealthy)" in container["Status"] else "",
     )

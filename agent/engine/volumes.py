@@ -8,6 +8,7 @@ from aiodocker.volumes import DockerVolume
 
 from pyswarm.agent.engine.api import TASK_LABEL, PathUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
@@ -41,7 +42,7 @@ class EngineVolumes:
         for container in containers:
             for mount in container["Mounts"] or ():
                 if mount.get("Type") == "volume":
-                    runs = container["State"] in ("running", "paused", "restarting")
+                    runs = container["State"] in RUNNING_STATES
                     used.setdefault(str(mount.get("Name", "")), {})[container.id] = runs
         return used
 

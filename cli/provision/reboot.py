@@ -32,6 +32,7 @@ from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.text import escaped
+from pyswarm.common.types.notify import MAX_SILENCE_S
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, NodeSpec, Volume
@@ -45,7 +46,6 @@ _KILLED = 128
 _BUSY_TIMEOUT_S = 60.0
 #: A status may be this old, and so not count the tasks that a node gets back.
 _STATUS_AGE_S = 2
-_MAX_SILENCE_S = 24 * 3600
 #: The leader may still judge a status in which the node is being rebooted.
 _LAST_SILENCE_S = 5
 
@@ -174,7 +174,7 @@ class _Reboot:
         finally:
             with suppress(CliError):  # then it ends by itself
                 left_s = max(round(silent_until_s - time.time()), _LAST_SILENCE_S)
-                set_silence(self._manager, min(left_s, _MAX_SILENCE_S))
+                set_silence(self._manager, min(left_s, MAX_SILENCE_S))
         if zones:
             self._wait(
                 "for its DNS records", lambda: reboot_plan.why_not_in_dns(self._node_id, self._zones(), zones)
@@ -273,7 +273,7 @@ class _Reboot:
         self._ask(lambda: change_node(self._manager, self._node_id, change))
 
     def _silence(self, duration_s: float) -> None:
-        seconds = min(round(duration_s + RETRY_TIMEOUT_S), _MAX_SILENCE_S)
+        seconds = min(round(duration_s + RETRY_TIMEOUT_S), MAX_SILENCE_S)
         self._if_supported(lambda: set_silence(self._manager, seconds))
 
     def _silent_until_s(self) -> float:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, OURS_LABEL, TASK_NAME_LABEL
 
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
@@ -48,7 +49,7 @@ class ForeignContainer(msgspec.Struct, frozen=True, rename="pascal"):
     @property
     def is_running(self) -> bool:
         """Whether it has a process, or is about to have one again."""
-        return self.state in ("running", "paused", "restarting")
+        return self.state in RUNNING_STATES
 
 
 class ForeignNetwork(msgspec.Struct, frozen=True, rename="pascal"):

@@ -1,11 +1,8 @@
 """Backs up and restores all data of a project."""
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
@@ -21,13 +18,11 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
-from pyswarm.proto.queries import decode_body
 from pyswarm.proto.v1 import control_pb2 as pb
-
-T = TypeVar("T")
 
 
 class ProjectDataControl:
@@ -40,7 +35,7 @@ class ProjectDataControl:
     @handles(calls.BACKUP_PROJECT)
     async def back_up(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
         """Starts the backups, unless an earlier one is in progress."""
-        wanted, project = _decoded(request, ProjectBackupRequest), request.name
+        wanted, project = decoded(request.options, ProjectBackupRequest), request.name
         _caller(self._store.view, project)
         if not 0 <= wanted.max_pause_s <= MAX_PAUSE_S:
             raise InvalidArgument(f"the maximum pause must be 0 to {MAX_PAUSE_S} seconds")
@@ -71,12 +66,13 @@ class ProjectDataControl:
         _caller(view, request.name)
         if (running := restore.running_for(view, request.name)) is not None:
             return object_reply(ProjectData(operations=(running.id,)))
-        return object_reply(choice.choose(view, request.name, _decoded(request, ProjectRestoreRequest)).plan)
+        wanted = decoded(request.options, ProjectRestoreRequest)
+        return object_reply(choice.choose(view, request.name, wanted).plan)
 
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
         """Starts the restore, unless a backup is in progress."""
-        wanted, project = _decoded(request, ProjectRestoreRequest), request.name
+        wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)
 
         def build(tx: Transaction) -> ProjectData:
@@ -94,13 +90,6 @@ class ProjectDataControl:
             return replace(plan, operations=(op.id,))
 
         return object_reply(await self._store.update(build, reason="project restore"))
-
-
-def _decoded(request: pb.ProjectDataRequest, of: type[T]) -> T:
-    try:
-        return decode_body(request.options, of)
-    except UNREADABLE_DATA as exc:
-        raise InvalidArgument(f"the request cannot be read: {exc}") from exc
 
 
 def _caller(view: View, project: str) -> User | None:
