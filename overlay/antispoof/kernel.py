@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_interface
 
 from pyswarm.overlay.antispoof import plan
-from pyswarm.overlay.antispoof.plan import Bridge, Elements, Port
+from pyswarm.overlay.antispoof.plan import Bridge, Elements, LinkReport, Port
 from pyswarm.overlay.linux import nftmessages, rtnetlink
 from pyswarm.overlay.linux.links import nested
 from pyswarm.overlay.linux.rtnetlink import RouteSocket, attr
@@ -23,6 +23,19 @@ _INFO_DATA, _BOOLEAN_OPTIONS = 2, 46  # IFLA_INFO_DATA, IFLA_BR_MULTI_BOOLOPT
 _VALUES_AND_MASK = struct.Struct("=II")
 _NO_LINK_LOCAL_LEARN = 1
 _ETHERNET = struct.pack("=H", 1)  # ARPHRD_ETHER
+
+
+def link_reports(data: bytes) -> Iterator[LinkReport | None]:
+    """Yields what a datagram reports of ports and removed devices, and None for each change of an address."""
+    for kind, _, _, start, end in rtnetlink.messages(data):
+        if kind not in (rtnetlink.RTM_NEWLINK, rtnetlink.RTM_DELLINK):
+            yield None
+            continue
+        family, _, name = rtnetlink.link(data, start, end)
+        if kind == rtnetlink.RTM_DELLINK:
+            yield LinkReport(name)
+        elif family == rtnetlink.AF_BRIDGE:
+            yield LinkReport(name, *rtnetlink.port_state(data, start, end))
 
 
 def read_bridges(route: RouteSocket) -> dict[int, Bridge]:

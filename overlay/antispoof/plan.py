@@ -113,6 +113,15 @@ class Sender(msgspec.Struct, frozen=True):
     is_awaited: bool = False
 
 
+class LinkReport(msgspec.Struct, frozen=True):
+    """The kernel's report of a port on the bridge with the index ``master``. Without one, the device was removed
+    or has left its bridge."""
+
+    name: str
+    master: int = 0
+    has_carrier: bool = False
+
+
 class Mode(Enum):
     """How a port is treated."""
 
@@ -129,6 +138,17 @@ class Mode(Enum):
 def is_guarded(bridge: str) -> bool:
     """Whether all ports of this bridge are the cluster's concern."""
     return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
+
+
+def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[str, Port]) -> bool:
+    """Whether the kernel may now differ from the known ``bridges``, by index, and ``ports``, by name. A new port
+    without a carrier sends nothing, and is reported again when it gets one."""
+    port = ports.get(report.name)
+    if not report.master:
+        return port is not None or any(bridge.name == report.name for bridge in bridges.values())
+    if report.master not in bridges:
+        return True
+    return report.has_carrier if port is None else port.bridge != bridges[report.master].name
 
 
 def modes(ports: Iterable[Port], before: Mapping[str, Mode], senders: Collection[Sender]) -> dict[str, Mode]:

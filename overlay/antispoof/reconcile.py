@@ -1,12 +1,12 @@
 """Keeps the table equal to the ports that the kernel has. Blocking, and safe for several threads."""
 
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof import kernel, plan
-from pyswarm.overlay.antispoof.plan import Bridge, Elements, Mode, Port, Sender
+from pyswarm.overlay.antispoof.plan import Bridge, Elements, LinkReport, Mode, Port, Sender
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
@@ -31,27 +31,27 @@ class PortReconciler:
         self._bridges: dict[int, Bridge] = {}
         self._ports: dict[str, Port] = {}
         self._modes: dict[str, Mode] = {}
+        #: Ports that had no address when they were read. No link report says when they get one.
+        self._pending: set[str] = set()
+        #: The bridges and ports from which the table was made last.
+        self._applied: tuple[Mapping[int, Bridge], Mapping[Port, Mode]] | None = None
         #: The elements and subnets that were loaded last.
         self._loaded: tuple[Elements, frozenset[str]] | None = None
 
-    def run(self, *, compare: bool) -> list[Finding]:
-        """Follows the ports that have come and gone. With ``compare`` it looks at the table too, and returns its
-        outside changes."""
+    def run(self, reports: Collection[LinkReport] | None, *, compare: bool) -> list[Finding]:
+        """Follows the senders, and the ports that have come and gone. ``reports`` are all since the last call, or
+        None if anything may have changed. With ``compare`` it looks at the table too, and returns its outside
+        changes."""
         with self._turn() as route:
             if self._is_closed:
                 return []
-            self._read_bridges(route)
-            # A port on no bridge stays in the table, as the overlay puts it back.
-            present = [each for each in route.veths() if each.master in self._bridges or not each.master]
-            self._ports = {each.name: self._ports[each.name] for each in present if each.name in self._ports}
-            for number in {each.peer_nsid for each in present if each.master and each.name not in self._ports}:
-                if number is not None:
-                    self._read(route, number)
-            if not self._has_inherited:
-                left = _left_ports()
-                modes = ((name, plan.inherited_mode(port, left)) for name, port in self._ports.items())
-                self._modes = {name: mode for name, mode in modes if mode is not None}
-                self._has_inherited = True
+            if (
+                compare
+                or reports is None
+                or not self._pending <= self._ports.keys()
+                or any(plan.is_news(report, self._bridges, self._ports) for report in reports)
+            ):
+                self._read_host(route)
             return self._apply(compare=compare)
 
     def admit(self, number: int) -> None:
@@ -96,6 +96,21 @@ class PortReconciler:
         except OSError as exc:
             raise OverlayError(f"netlink failed: {exc}") from exc
 
+    def _read_host(self, route: RouteSocket) -> None:
+        self._read_bridges(route)
+        # A port on no bridge stays in the table, as the overlay puts it back.
+        present = [each for each in route.veths() if each.master in self._bridges or not each.master]
+        self._ports = {each.name: self._ports[each.name] for each in present if each.name in self._ports}
+        new = [each for each in present if each.master and each.name not in self._ports]
+        for number in {each.peer_nsid for each in new if each.peer_nsid is not None}:
+            self._read(route, number)
+        self._pending = {each.name for each in new if each.peer_nsid is not None} - self._ports.keys()
+        if not self._has_inherited:
+            left = _left_ports()
+            modes = ((name, plan.inherited_mode(port, left)) for name, port in self._ports.items())
+            self._modes = {name: mode for name, mode in modes if mode is not None}
+            self._has_inherited = True
+
     def _read_bridges(self, route: RouteSocket) -> None:
         self._bridges = kernel.read_bridges(route)
         kernel.stop_unchecked_learning(route, self._bridges)
@@ -114,7 +129,15 @@ class PortReconciler:
 
     def _apply(self, *, compare: bool) -> list[Finding]:
         self._modes = plan.modes(self._ports.values(), self._modes, self._senders())
-        content = plan.elements(self._bridges.values(), {p: self._modes[name] for name, p in self._ports.items()})
+        ports = {port: self._modes[name] for name, port in self._ports.items()}
+        if not compare and self._applied == (self._bridges, ports):
+            return []
+        self._applied = None
+        found = self._load(plan.elements(self._bridges.values(), ports), compare=compare)
+        self._applied = self._bridges, ports
+        return found
+
+    def _load(self, content: Elements, *, compare: bool) -> list[Finding]:
         subnets = plan.subnets(self._bridges.values())
         # Elements first and apart, so that new ports are let in even while libnftables fails.
         if self._loaded is not None:

@@ -2,7 +2,8 @@
 
 A port is cut off until it is in the table. It is added when the kernel reports its address, which nearly always is
 before the container's first process runs. Passes follow the rest: what the agent says of containers, ports and
-bridges that come and go, and outside changes. The table stays when the daemon ends, but cuts off no new port.
+bridges that come and go, and outside changes. A pass reads the kernel only if a report tells of something that is
+not known yet. The table stays when the daemon ends, but cuts off no new port.
 """
 
 import socket
@@ -12,7 +13,8 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding
 from pyswarm.overlay.addresswatcher import AddressWatcher, OtherNamespace
-from pyswarm.overlay.antispoof.plan import LEASE_S, Sender
+from pyswarm.overlay.antispoof import kernel
+from pyswarm.overlay.antispoof.plan import LEASE_S, LinkReport, Sender
 from pyswarm.overlay.antispoof.reconcile import PortReconciler
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.kernelthread import KernelThread
@@ -36,14 +38,26 @@ class BridgeMonitor(KernelNotifications):
 
     _subject = "bridges"
 
+    def __init__(self, on_change: Callable[[], None]) -> None:
+        super().__init__(on_change)
+        self._reports: set[LinkReport] | None = set()
+
+    def take_reports(self) -> set[LinkReport] | None:
+        """Returns the reports since the last call; None if addresses have changed, or reports were lost."""
+        reports, self._reports = self._reports, set()
+        return reports
+
     def _subscribe(self, sock: socket.socket) -> None:
         sock.bind((0, rtnetlink.RTMGRP_LINK | rtnetlink.RTMGRP_IPV4_IFADDR))
 
-    def _matters(self, data: bytes) -> bool:
-        return any(
-            kind != rtnetlink.RTM_NEWLINK or rtnetlink.link(data, start, end)[0] == rtnetlink.AF_BRIDGE
-            for kind, _, _, start, end in rtnetlink.messages(data)
-        )
+    def _readable(self) -> None:
+        for received in self._received():
+            for report in (None,) if received is None else kernel.link_reports(received[0]):
+                if report is None:
+                    self._reports = None
+                elif self._reports is not None:
+                    self._reports.add(report)
+                self._on_change()
 
 
 class AntiSpoofing:
@@ -126,8 +140,9 @@ class AntiSpoofing:
     async def _pass(self) -> None:
         async with self._passes.turn:
             compare, self._in_doubt = self._in_doubt, False
+            reports = self._monitor.take_reports()
             try:
-                found = await self._thread.run(lambda: self._reconciler.run(compare=compare))
+                found = await self._thread.run(lambda: self._reconciler.run(reports, compare=compare))
             except OverlayError as exc:
                 self._failed(str(exc).splitlines()[0])
                 return

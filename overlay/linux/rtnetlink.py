@@ -34,6 +34,7 @@ _IFLA_EVENT, _FEATURES_CHANGED = 44, struct.pack("=I", 2)
 _IFLA_LINK, _IFLA_MASTER, _IFLA_EXT_MASK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID = 5, 10, 29, 37, 46
 #: Statistics are half of what the kernel returns for a device.
 _WITHOUT_STATISTICS = struct.pack("=I", 8)
+_IFF_LOWER_UP = 0x10000
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_TARGET_NETNSID = 1, 2, 10
 
 _NLM_F_REQUEST, _NLM_F_ACK, _NLM_F_DUMP, _NLM_F_REPLACE, _NLM_F_CREATE = 0x01, 0x04, 0x300, 0x100, 0x400
@@ -117,6 +118,12 @@ def link(data: bytes, start: int, end: int) -> tuple[int, int, str]:
     """Returns (family, ifindex, name) of a link message."""
     family, _, index, _, _ = _IFINFO.unpack_from(data, start)
     return family, index, text(_first_attr(data, start + _IFINFO.size, end, IFLA_IFNAME) or b"")
+
+
+def port_state(data: bytes, start: int, end: int) -> tuple[int, bool]:
+    """Returns the index of the bridge in a link message, and whether its port has a carrier."""
+    master = _first_attr(data, start + _IFINFO.size, end, _IFLA_MASTER) or b""
+    return int.from_bytes(master, sys.byteorder), bool(_IFINFO.unpack_from(data, start)[3] & _IFF_LOWER_UP)
 
 
 def is_about_features(data: bytes, start: int, end: int) -> bool:

@@ -246,6 +246,21 @@ def test_a_new_port_waits_for_a_daemon_that_runs(host: Host, bridge: str) -> Non
 
 
 @pytest.mark.long
+def test_a_port_that_was_missed_is_added_with_its_carrier_and_goes_with_its_device(host: Host) -> None:
+    """Its address is reported while it is on no bridge, and the agent says nothing of it."""
+    late = host.container(BRIDGE, 31, has_addr=False)
+    late.space.ip("link", "set", "eth0", "down")
+    host.space.ip("link", "set", late.port, "nomaster")
+    late.space.ip("addr", "add", f"{late.addr}/16", "dev", "eth0")
+    host.task(BRIDGE, 32)
+    assert not host.is_listed(late, "checked")
+    host.space.ip("link", "set", late.port, "master", BRIDGE)
+    late.space.ip("link", "set", "eth0", "up")
+    host.wait_listed(late, "checked")
+    host.remove(late)
+    wait_until(lambda: not host.is_listed(late, "checked"), 10, "the port has left the table")
+
+
 def test_the_lease_is_renewed_and_is_no_damage(host: Host) -> None:
     def left_s() -> int:
         (entry,) = json.loads(host.space.sh("nft", "-j", "list", "set", "bridge", TABLE, LEASE))["nftables"][1:]
