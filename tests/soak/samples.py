@@ -46,8 +46,13 @@ def take(cluster: Cluster, temporary: Path, dashboard_pid: int) -> Sample:
 
 
 def pids(cluster: Cluster) -> dict[str, int | None]:
-    """The processes that have to last, as a restart would hide their leaks."""
-    return {f"{name} on {host.name}": recorded_pid(host, name) for host in _hosts(cluster) for name in PROGRAMS}
+    """The processes that have to last, as a restart would hide their leaks. A gateway that is not used ends."""
+    return {
+        f"{name} on {host.name}": recorded_pid(host, name)
+        for host in _hosts(cluster)
+        for name in PROGRAMS
+        if name != "gateway" or host.name == cluster.ask
+    }
 
 
 def _hosts(cluster: Cluster) -> list[LabHost]:
