@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
-from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
+from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status
 from pyswarm.cli.tasks.states import (
     extras_of,
     has_ended,
@@ -154,7 +154,8 @@ class _ServiceHealth:
         if is_stopped(service):
             return Status(Phase.FAILED, "it was stopped")
         if is_scheduled(service):
-            return Status(Phase.UP, schedule_status(service))
+            # A rollback holds a job back in the same way, though it has no schedule.
+            return Status(Phase.UP, schedule_status(service) if has_schedule(service["Spec"]) else "not run")
         if others_start:
             self._excused_at = now
         for task in snapshot.tasks_of(service):

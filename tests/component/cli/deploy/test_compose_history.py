@@ -140,7 +140,9 @@ async def test_no_job_runs_again_but_the_next_up_runs_it(swarm: ComposeSwarm) ->
     await up(swarm, release(1))
     await up(swarm, release(2))
     before = runs()
-    assert "what the job app_migrate has done stays (deployment 2)" in await roll_back(swarm)
+    output = await roll_back(swarm)
+    assert "what the job app_migrate has done stays (deployment 2)" in output
+    assert "app_migrate: not run" in output
     assert runs() <= before
     assert "is up to date" in await up(swarm, release(1))
     assert runs() <= before
