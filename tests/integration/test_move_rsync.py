@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.moves import changed, rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
 from pyswarm.agent.volumes.paths.inspection import Files
@@ -19,6 +20,7 @@ from pyswarm.common.system.programs import run_program
 from pyswarm.proto.streams import ByteStream, Frame, failure_frame
 
 MIB = 2**20
+PAGE_BYTES = 8192
 End = Callable[[ByteStream], Awaitable[None]]
 
 
@@ -50,8 +52,12 @@ async def connected(sender: End, receiver: End) -> int:
 
 
 async def copy(source: Path, target: Path, *, is_last: bool = False, baseline: Baseline | None = None) -> int:
+    """The first round or the last one."""
+    used = await used_bytes(source)
     return await connected(
-        lambda stream: rsync.send(stream, Files(source), 0, is_last=is_last, baseline=baseline),
+        lambda stream: rsync.send(
+            stream, Files(source), used, is_first=not is_last, is_last=is_last, baseline=baseline
+        ),
         lambda stream: rsync.receive(stream, target, is_last=is_last),
     )
 
@@ -110,6 +116,39 @@ async def test_the_last_round_finds_a_change_that_kept_size_and_time(source: Pat
     os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
     assert await copy(source, target, is_last=True) < MIB // 8
     assert (target / "table").read_bytes() == file.read_bytes()
+
+
+async def test_the_last_round_sends_changed_pages_compressed(source: Path, target: Path) -> None:
+    rng, file = random.Random(1), source / "table"
+    file.write_bytes(rng.randbytes(8 * MIB))
+    await copy(source, target)
+    with file.open("r+b") as table:
+        for offset in range(0, 8 * MIB, 2 * PAGE_BYTES):
+            os.pwrite(table.fileno(), rng.randbytes(512).ljust(PAGE_BYTES), offset)
+    assert await copy(source, target, is_last=True) < MIB // 2
+    assert (target / "table").read_bytes() == file.read_bytes()
+
+
+async def test_the_last_round_punches_no_holes_into_files_without_any(source: Path, target: Path) -> None:
+    rng = random.Random(1)
+    pages = b"".join(rng.randbytes(PAGE_BYTES // 2).rjust(PAGE_BYTES, b"\0") for _ in range(256))
+    for directory in (source, target):
+        (directory / "table").write_bytes(pages)
+    await copy(source, target, is_last=True)
+    assert (target / "table").read_bytes() == pages
+    assert (target / "table").stat().st_blocks * 512 >= len(pages)
+
+
+@pytest.mark.parametrize("name", ["grown", "new", "emptied"])
+async def test_holes_that_appear_during_a_move_are_kept(source: Path, target: Path, name: str) -> None:
+    for each in ("grown", "emptied"):
+        (source / each).write_bytes(random.Random(1).randbytes(4 * MIB))
+    await copy(source, target)
+    with (source / name).open("ab" if name == "grown" else "wb") as file:
+        file.truncate(32 * MIB)
+    await copy(source, target, is_last=True)
+    assert (target / name).read_bytes() == (source / name).read_bytes()
+    assert await used_bytes(target) < await used_bytes(source) + MIB
 
 
 async def test_the_last_round_reads_only_what_has_changed_in_any_way(
@@ -222,7 +261,9 @@ async def test_a_single_file_is_sent_without_its_neighbours(source: Path, tmp_pa
         file.write_text(text)
         os.utime(file, (0, 0))
         await connected(
-            partial(rsync.send, files=Files(file, is_file=True), used_bytes=0, is_last=is_last),
+            partial(
+                rsync.send, files=Files(file, is_file=True), used_bytes=0, is_first=not is_last, is_last=is_last
+            ),
             partial(rsync.receive, directory=copied, is_last=is_last),
         )
     assert {each.name: each.read_text() for each in copied.iterdir()} == {"db": "new"}

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from pyswarm.agent.volumes.local.directories import is_sparse
 from pyswarm.agent.volumes.moves.changed import Baseline, receive_changed
 from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
@@ -29,12 +30,14 @@ from pyswarm.common.text import one_line
 from pyswarm.proto.streams import PIECE_BYTES, ByteStream
 
 _OPTIONS = (
-    *("--archive", "--hard-links", "--acls", "--xattrs", "--sparse", "--numeric-ids", "--delete"),
+    *("--archive", "--hard-links", "--acls", "--xattrs", "--numeric-ids", "--delete"),
     *("--inplace", "--no-whole-file", "--modify-window=-1", "--no-motd", "--blocking-io"),
 )
 #: Smaller blocks than rsync's own choice send less for a database's scattered pages. Its memory grows with their
 #: number, so only up to a size.
-_BLOCK_BYTES, _SMALL_BLOCKS_UP_TO_BYTES = 16 * 1024, 64 * 2**30
+_BLOCK_SIZES_BYTES, _MAX_BLOCKS = (8 * 1024, 16 * 1024), 4 * 2**20
+#: Costs less than the relay of what it saves. The ends agree on the algorithm, which is zstd since rsync 3.2.
+_COMPRESSION = ("--compress", "--compress-level=1")
 #: rsync starts a remote shell, which here only connects it with the socket that was its standard input.
 _WITH_SOCKET = ("sh", "-c", 'exec "$@" 3<&0 </dev/null', "sh")
 _REMOTE_SHELL = "sh -c 'exec 2>&- 4<&0; cat <&4 >&3 & exec cat <&3'"
@@ -61,7 +64,13 @@ _NO_ROOM = ("No space left on device", "Disk quota exceeded")
 
 
 async def send(
-    stream: ByteStream, files: Files, used_bytes: int, *, is_last: bool, baseline: Baseline | None = None
+    stream: ByteStream,
+    files: Files,
+    used_bytes: int,
+    *,
+    is_first: bool,
+    is_last: bool,
+    baseline: Baseline | None = None,
 ) -> None:
     """Makes the receiver's directory the same as this one. A round goes by size and time, and leaves files that
     change meanwhile to the next. The last one also compares the contents of all files that have changed since the
@@ -71,12 +80,10 @@ async def send(
         await stream.write(os.fsencode(name) + b"\0\0")
     elif is_last:
         await (baseline or Baseline(directory)).send_changed(stream)
-    options = list(_OPTIONS)
-    options += [f"--block-size={_BLOCK_BYTES}"] if used_bytes <= _SMALL_BLOCKS_UP_TO_BYTES else []
     argv = [
         *_WITH_SOCKET,
         require_program("rsync"),
-        *options,
+        *await _options(files.path, used_bytes, is_first=is_first),
         "--rsh",
         _REMOTE_SHELL,
         f"./{name}",
@@ -90,6 +97,19 @@ async def send(
             while await stream.read():
                 pass
         raise _explained(exit_code, stderr)
+
+
+async def _options(path: Path, used_bytes: int, *, is_first: bool) -> list[str]:
+    options = list(_OPTIONS)
+    options += [f"--block-size={size}" for size in _BLOCK_SIZES_BYTES if used_bytes <= size * _MAX_BLOCKS][:1]
+    # The first round's progress is the share of the volume's bytes that it has sent.
+    if not is_first:
+        options += _COMPRESSION
+    # In a file that exists, this punches a hole for each block that begins or ends with a zero, changed or not.
+    # Most pages of a database do, and each hole waits for the disk.
+    if is_first or await is_sparse(path):
+        options.append("--sparse")
+    return options
 
 
 async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None:
