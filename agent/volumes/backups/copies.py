@@ -11,7 +11,7 @@ from typing import Any
 
 from pyswarm.agent.volumes.backups.blocks import update_copy
 from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, as_pattern, is_unchanged, survey
-from pyswarm.agent.volumes.local.directories import flush
+from pyswarm.agent.volumes.local.directories import flush, is_sparse
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition
@@ -22,7 +22,7 @@ from pyswarm.common.types.backup import Survey
 #: Runs work that takes disk space, and ends it if the disk fills up.
 Guard = Callable[[Callable[[], Coroutine[Any, Any, None]]], Awaitable[None]]
 
-_RSYNC_OPTIONS = ("-aHAXS", "--no-devices", "--numeric-ids", "--delete", "--modify-window=-1", "--quiet")
+_RSYNC_OPTIONS = ("-aHAX", "--no-devices", "--numeric-ids", "--delete", "--modify-window=-1", "--quiet")
 #: rsync's exit codes for files that changed or vanished while it ran.
 _SOURCE_CHANGED = (23, 24)
 #: The files that are updated in place.
@@ -58,8 +58,10 @@ class RsyncCopy:
         self._began_s = int(time.time()) - CLOCK_MARGIN_S
         # A write through a memory mapping changes the file's time only if its page is clean.
         await flush(self._source.path)
+        # Looking for zeros nearly doubles rsync's work. ``is_sparse`` would enter the excluded file systems.
+        keeps_holes = bool(self._source.excluded) or await is_sparse(self._source.path)
         try:
-            await self._guard(partial(self._update, []))
+            await self._guard(partial(self._update, [], keeps_holes=keeps_holes))
         except ProgramFailed as exc:
             if exc.exit_code not in _SOURCE_CHANGED:
                 raise
@@ -79,14 +81,14 @@ class RsyncCopy:
 
     async def last_pass(self) -> None:
         """Copies the changes."""
-        await self._guard(partial(self._update, self._large))
+        await self._guard(partial(self._update, self._large, keeps_holes=True))
 
-    async def _update(self, large: list[str]) -> None:
+    async def _update(self, large: list[str], *, keeps_holes: bool) -> None:
         resolved = await asyncio.to_thread(self._source.path.resolve)
         directory = resolved.parent if self._source.is_file else resolved
         for name in large:
             await update_copy(directory / name, self.target / name, self._began_s)
-        await output_of(self._argv)
+        await output_of([*self._argv, *(["--sparse"] if keeps_holes else [])])
 
 
 class ReflinkCopy:

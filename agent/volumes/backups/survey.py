@@ -21,6 +21,14 @@ class _OverLimit(Exception):
 async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
     """Any change after the return gives another fingerprint, as no program can set a file's change time. A write
     through a memory mapping does so only after the next flush. The walk ends once it is above ``limit_bytes``."""
+    found, changed_s = await _walk(files, limit_bytes)
+    # A further change within the same tick would leave the time as it is.
+    await asyncio.sleep(min(max(changed_s + CLOCK_MARGIN_S - time.time(), 0), CLOCK_MARGIN_S))
+    return found
+
+
+async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, float]:
+    """Also returns the time of the latest change."""
     pruned = [word for path in files.excluded for word in ("-path", as_pattern(str(path)), "-prune", "-o")]
     digest, size_bytes, changed_s, rest, is_whole = hashlib.sha256(), 0, 0.0, b"", True
     try:
@@ -36,17 +44,15 @@ async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
                 if limit_bytes is not None and size_bytes > limit_bytes:
                     raise _OverLimit
     except _OverLimit:
-        return Survey(size_bytes=size_bytes)
+        return Survey(size_bytes=size_bytes), 0.0
     except ProgramFailed:
         is_whole = False  # files have vanished meanwhile
-    # A further change within the same tick would leave the time as it is.
-    await asyncio.sleep(min(max(changed_s + CLOCK_MARGIN_S - time.time(), 0), CLOCK_MARGIN_S))
-    return Survey(size_bytes=size_bytes, fingerprint=digest.hexdigest() if is_whole else "")
+    return Survey(size_bytes=size_bytes, fingerprint=digest.hexdigest() if is_whole else ""), changed_s
 
 
 async def is_unchanged(files: Files, before: Survey) -> bool:
     """Whether no file has changed since an earlier survey."""
-    return bool(before.fingerprint) and (await survey(files)).fingerprint == before.fingerprint
+    return bool(before.fingerprint) and (await _walk(files))[0].fingerprint == before.fingerprint
 
 
 def as_pattern(path: str) -> str:
