@@ -136,10 +136,10 @@ bench-growth: setup
 bench-store: setup
 	@$(PY) benchmarks/store.py
 
-# make bench-volumes [ONLY=pgbench,downtime,backup,bytes,memory] [SIZE_MIB=64] [REPEAT=3]
+# make bench-volumes [ONLY=pgbench,downtime,backup,bytes,memory] [SIZE_MIB=64] [REPEAT=3] [KINDS=plain,xfs]
 bench-volumes: setup
 	@$(PY) benchmarks/volumes.py $(if $(ONLY),--only $(ONLY)) $(if $(SIZE_MIB),--size-mib $(SIZE_MIB)) \
-		$(if $(REPEAT),--repeat $(REPEAT)) $(if $(VOLUMES),--volumes $(VOLUMES))
+		$(if $(REPEAT),--repeat $(REPEAT)) $(if $(VOLUMES),--volumes $(VOLUMES)) $(if $(KINDS),--kinds $(KINDS))
 
 proto: venv
 	deploy/gen-proto.sh

@@ -56,21 +56,28 @@ def bench_downtime(rig: Rig) -> list[Figure]:
     """Measures from the end of the old container to the start of the new one, which leaves out PostgreSQL's own
     stop and start. The peer is the same gap when the task is only replaced on its host."""
     figures = []
-    for kind in KINDS:
-        first = start(rig, kind)
-        rig.pyswarm("service", "update", "--detach", "--force", kind)
-        restart_s, task = _gap_s(rig, kind, first)
-        _pgbench(rig, task, WARM_UP_S, f"--rate={TRANSACTIONS_PER_S}")
-        load = pgbench_argv(int(TIMEOUT_S), f"--rate={TRANSACTIONS_PER_S}")
-        rig.cluster.lab.docker(task.node, "exec", "--detach", "--user=postgres", task.container, *load)
-        operation_id = rig.begin_move(kind, task.node)
-        move_s, moved = _gap_s(rig, kind, task)
-        rig.pyswarm("operation", "wait", "--quiet", operation_id)
-        assert moved.node == other_worker(task.node), moved
-        log(f"{kind}: move {move_s:.2f} s, restart {restart_s:.2f} s")
-        figures.append(Figure(f"downtime of a move of {kind}, s", [move_s], "restart", [restart_s], "<= 3 s"))
-        rig.clear()
+    for kind in rig.moved_kinds:
+        moves_s, restarts_s = zip(*(_move_and_restart_s(rig, kind) for _ in range(rig.repeat)), strict=True)
+        aim = "<= 3 s" if kind == BTRFS else "<= 10 s"
+        figures.append(Figure(f"downtime of a move of {kind}, s", moves_s, "restart", restarts_s, aim))
     return figures
+
+
+def _move_and_restart_s(rig: Rig, kind: str) -> tuple[float, float]:
+    """One round, with a new database, as one that has been under load has a longer log."""
+    first = start(rig, kind)
+    rig.pyswarm("service", "update", "--detach", "--force", kind)
+    restart_s, task = _gap_s(rig, kind, first)
+    _pgbench(rig, task, WARM_UP_S, f"--rate={TRANSACTIONS_PER_S}")
+    load = pgbench_argv(int(TIMEOUT_S), f"--rate={TRANSACTIONS_PER_S}")
+    rig.cluster.lab.docker(task.node, "exec", "--detach", "--user=postgres", task.container, *load)
+    operation_id = rig.begin_move(kind, task.node)
+    move_s, moved = _gap_s(rig, kind, task)
+    rig.pyswarm("operation", "wait", "--quiet", operation_id)
+    assert moved.node == other_worker(task.node), moved
+    log(f"{kind}: move {move_s:.2f} s, restart {restart_s:.2f} s")
+    rig.clear()
+    return move_s, restart_s
 
 
 @cache

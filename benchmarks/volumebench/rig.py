@@ -21,13 +21,14 @@ _OVERHEAD_BYTES = 320 * MIB
 
 @dataclass(frozen=True)
 class Rig:
-    """``size_bytes`` is how much data a volume gets, ``repeat`` the number of rounds, and ``volumes`` that of idle
-    volumes."""
+    """``size_bytes`` is how much data a volume gets, ``repeat`` the number of rounds, ``volumes`` that of idle
+    volumes, and ``moved_kinds`` the kinds of volumes whose downtime is measured."""
 
     cluster: Cluster
     size_bytes: int
     repeat: int
     volumes: int
+    moved_kinds: tuple[str, ...]
 
     def pyswarm(self, *argv: str) -> str:
         """Runs the client on the manager, and returns the last line of its output."""
