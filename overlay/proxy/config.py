@@ -1,21 +1,21 @@
 """haproxy's files: its configuration, the map of routes and the list of certificates. Pure.
 
 The files always say what the running haproxy was told at runtime, so it can be restarted from them at any time.
-They use only what haproxy 2.6, 3.0 and 3.2 all have.
+What haproxy 2.6, 3.0 and 3.2 do not all have stands in a condition on the version.
 
 A request passes two frontends: ``web``, for clients, and through a unix socket ``tasks``, which chooses the task.
 With one, haproxy would answer a task's closed connection by closing the client's, or with HTTP/2's
 REFUSED_STREAM, and clients would then repeat a request that has run. Each request has its own connection between
-the two, as haproxy answers with 502 only if a connection is new.
+the two, as haproxy answers with 502 only if a connection is new. With 2.6, most GETs skip ``tasks``: see `direct`.
 """
 
 from collections.abc import Iterator, Sequence
 
 from pyswarm.common.types.proxy import ProxySettings
-from pyswarm.overlay.proxy import grpc, hold, logins, options
+from pyswarm.overlay.proxy import direct, grpc, hold, logins, options, uploads
 from pyswarm.overlay.proxy.log_format import log_lines, task_log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
-from pyswarm.overlay.proxy.state import ProxyState, digest
+from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, digest, holding
 from pyswarm.overlay.proxy.wildcards import exclusions, with_inherited_paths
 from pyswarm.overlay.types.proxy import ProxyServer
 
@@ -33,6 +33,7 @@ _MAX_TRUSTED_HOPS = 4
 #: After a reload the new worker listens here, so old ones need not learn of new tasks. Workers of release 0.3 use
 #: this name too.
 _TASKS_SOCKET = f"unix@{SOCKETS_DIR}/handover"
+_DIRECT = ".direct"
 _NO_ANSWER_FILE = "no-answer.http"
 
 _GLOBAL = f"""\
@@ -68,22 +69,26 @@ _CLIENT_DEFAULTS = (
     # A reload must not close a connection on which the client is just sending a request.
     "option idle-close-on-response",
 )
-_TASK_DEFAULTS = (
+# For both paths to a task.
+_BACKEND_DEFAULTS = (
     "mode http",
     "balance roundrobin",
-    "timeout client 24d",
     "timeout connect 1s",
     "timeout check 1s",
     f"timeout server {options.DEFAULT_TIMEOUT}",
+    "option redispatch 1",
+    # The first request on a connection, as each one from ``web`` is, would otherwise get a new one to the task.
+    "http-reuse always",
+    # ``web`` closes its connection to ``tasks`` only when the client has gone.
+    "option abortonclose",
+)
+_TASK_DEFAULTS = (
+    *_BACKEND_DEFAULTS,
+    "timeout client 24d",
     "timeout tunnel 1h",
     # Only connections that could not be made are retried here, for every method: no task has seen the request.
     "retries 3",
-    "option redispatch 1",
     "option allbackups",
-    # Every request is the first on its connection from ``web``, and would otherwise get a new one to the task.
-    "http-reuse always",
-    # ``web`` closes that connection only when the client has gone.
-    "option abortonclose",
     # A worker that stops must not close a connection that it has accepted and not read yet.
     "option idle-close-on-response",
 )
@@ -104,6 +109,7 @@ _NO_ANSWER, _FAILURES = "SH", {503: "SC", 504: "sH"}
 #: Stands for 502 between the frontends. haproxy repeats a request by its status alone, and a task's own 502 is
 #: an answer. 425 is "Too Early", which asks for a repetition also if a task sends it.
 _REPEAT_STATUS = 425
+_RETRY_ONCE = ("retries 1", f"retry-on conn-failure empty-response junk-response {_REPEAT_STATUS}")
 
 # A key of the map ends with a slash, so the longest matching key ends at the border of a segment. A slash in the
 # Host header would be taken for the beginning of the path.
@@ -165,6 +171,9 @@ def maps(state: ProxyState) -> dict[str, dict[str, str]]:
     return {
         options.ALLOWED_FILE: options.allowed_map(backends.values()),
         options.STICKY_FILE: options.sticky_map({backend_name(number): backends[number] for number in backends}),
+        direct.TASKS_FILE: direct.tasks_map(
+            {_route(number, backends[number]): backends[number] for number in backends}
+        ),
         options.PROTECTED_PATHS_FILE: options.protected_paths_map(backends.values(), routes),
         ROUTES_FILE: routes,
     }
@@ -178,8 +187,7 @@ def route_map(state: ProxyState) -> dict[str, str]:
         if backend.redirect:
             value = f"{_NO_SERVICE}:{backend.service_name}:{backend.redirect}"
         else:
-            value = f"{backend_name(number)}:{backend.service_name}"
-            value += options.route_options(backend, state.settings.passwords)
+            value = _route(number, backend) + options.route_options(backend, state.settings.passwords)
         for domain in backend.domains:
             routes.setdefault(f"{domain.name}/", _NO_SERVICE)
             routes[f"{domain}/"] = value
@@ -189,6 +197,11 @@ def route_map(state: ProxyState) -> dict[str, str]:
 def backend_name(number: int) -> str:
     """haproxy's name of a backend."""
     return f"b{number}"
+
+
+def backend_names(number: int) -> tuple[str, str]:
+    """The backend, and its counterpart on the direct path."""
+    return backend_name(number), f"{backend_name(number)}{_DIRECT}"
 
 
 def certificate_file(name: str) -> str:
@@ -207,29 +220,41 @@ def server_names(name: str) -> tuple[str, str]:
     return name, f"{name}.backup"
 
 
-def server_lines(name: str, server: ProxyServer) -> dict[str, str]:
-    """The address and options for each of the `server_names`."""
-    checked, backup = server_names(name)
+def server_refs(key: ServerKey) -> tuple[str, str, str]:
+    """``BACKEND/SERVER`` for each of haproxy's servers that stand for this one."""
+    (backend, direct_backend), (checked, backup) = backend_names(key[0]), server_names(key[1])
+    return f"{direct_backend}/{checked}", f"{backend}/{checked}", f"{backend}/{backup}"
+
+
+def server_lines(key: ServerKey, server: ProxyServer) -> dict[str, str]:
+    """The address and options for each of the `server_refs`."""
     source = f" source {server.source_addr}" if server.source_addr else ""
     common = f"{server.addr}:{server.port}{source} {_POOL}{' proto h2' if server.is_h2c else ''}"
-    return {checked: f"{common} {_PASSIVE_CHECK}", backup: f"{common} backup"}
+    lines = f"{common} {_PASSIVE_CHECK} weight 0", f"{common} {_PASSIVE_CHECK}", f"{common} backup"
+    return dict(zip(server_refs(key), lines, strict=True))
+
+
+def _route(number: int, backend: Backend) -> str:
+    return f"{backend_name(number)}:{backend.service_name}"
 
 
 def _configuration(state: ProxyState) -> Iterator[str]:
     yield _GLOBAL
+    yield from (f"  {line}" for line in uploads.GLOBAL_LINES)
     yield from _section("defaults", *_CLIENT_DEFAULTS, *map(_error, _ERRORS))
     yield from _section("frontend web", *_web(state.settings))
     yield from _section(
         "backend to_tasks",
         "option http-server-close",
-        "retries 1",
-        f"retry-on conn-failure empty-response {_REPEAT_STATUS}",
+        *_RETRY_ONCE,
         "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
-        f"http-response set-var(txn.failure) res.hdr({_FAILURE_HEADER})",
-        f"http-response del-header {_FAILURE_HEADER}",
-        f"http-response set-status 502 if {{ var(txn.failure) -m str {_NO_ANSWER} }}",
         f"server tasks {_TASKS_SOCKET}",
     )
+    yield from _section("defaults", *_BACKEND_DEFAULTS, *_RETRY_ONCE, *map(_error, _ERRORS))
+    second_pass = f"server tasks {_TASKS_SOCKET} pool-max-conn 0 max-reuse 0"
+    for number in range(state.backend_count):
+        _, name = backend_names(number)
+        yield from _section(f"backend {name}", direct.BACKEND_RULE, second_pass, *_servers(state, number, name))
     yield from _section(
         "defaults",
         *_TASK_DEFAULTS,
@@ -243,9 +268,13 @@ def _configuration(state: ProxyState) -> Iterator[str]:
     )
     yield from _section(f"backend {logins.TABLE}", logins.TABLE_LINE)
     yield from _section(f"backend {hold.CLIENTS_TABLE}", hold.CLIENTS_TABLE_LINE)
+    yield from _section(f"backend {direct.TABLE}", direct.TABLE_LINE)
+    yield from _section(f"backend {uploads.TABLE}", uploads.TABLE_LINE)
     yield from _section("listen hold", *hold.listen_lines(_FIND_ROUTE, _TASKS_SOCKET))
+    held = holding(state)
     for number in range(state.backend_count):
-        yield from _section(f"backend {backend_name(number)}", *options.BACKEND_RULES, *_servers(state, number))
+        name, holds = backend_name(number), hold.server_line(enabled=number in held)
+        yield from _section(f"backend {name}", *options.BACKEND_RULES, holds, *_servers(state, number, name))
 
 
 def _error(status: int) -> str:
@@ -293,7 +322,13 @@ def _web(settings: ProxySettings) -> Iterator[str]:
     yield f"http-request deny deny_status 400 if {{ path_reg -i '{_PARENT_SEGMENT}' }}"
     yield from _FORWARDING_HEADERS
     yield from grpc.CLIENT_RULES
-    yield from hold.CLIENT_RULES
+    yield from uploads.CLIENT_RULES
+    yield from direct.CLIENT_RULES
+    yield from hold.client_rules(unless=direct.IS_DIRECT)
+    yield f"http-response set-var(txn.failure) res.hdr({_FAILURE_HEADER})"
+    yield f"http-response del-header {_FAILURE_HEADER}"
+    yield f"http-response set-status 502 if {{ var(txn.failure) -m str {_NO_ANSWER} }}"
+    yield f"use_backend %[var(txn.route),field(1,:)]{_DIRECT} if {direct.IS_DIRECT}"
     yield "default_backend to_tasks"
 
 
@@ -302,6 +337,7 @@ def _tasks(settings: ProxySettings) -> Iterator[str]:
     yield from _FIND_ROUTE
     yield f"http-response track-sc0 srv_name table {WEBSOCKETS_TABLE} if {{ status 101 }}"
     yield from options.task_rules()
+    yield from direct.TASK_RULES
     yield grpc.TASK_RULE
     yield from task_log_lines(settings.access_log)
     yield "use_backend %[var(txn.route),field(1,:)]"
@@ -330,13 +366,11 @@ def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
         condition += f" {{ {address} -m found }}"
 
 
-def _servers(state: ProxyState, number: int) -> Iterator[str]:
-    backend = state.backends.get(number)
-    yield hold.server_line(enabled=backend is not None and backend.holds_until_s is not None)
-    if backend is not None:
-        for name, server in backend.servers.items():
-            yield from (f"server {each} {line}" for each, line in server_lines(name, server).items())
-    for name, withdrawn in state.withdrawn.get(number, {}).items():
-        yield from (
-            f"server {each} {line} disabled" for each, line in server_lines(name, withdrawn.server).items()
-        )
+def _servers(state: ProxyState, number: int, backend: str) -> Iterator[str]:
+    """The lines for the tasks in one of the `backend_names`."""
+    serving = state.backends[number].servers if number in state.backends else {}
+    withdrawn = {name: each.server for name, each in state.withdrawn.get(number, {}).items()}
+    for name, server in (serving | withdrawn).items():
+        for ref, line in server_lines((number, name), server).items():
+            if ref.startswith(f"{backend}/"):
+                yield f"server {ref.partition('/')[2]} {line}{' disabled' if name in withdrawn else ''}"

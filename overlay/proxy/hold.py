@@ -24,10 +24,6 @@ _SOCKET = f"unix@{SOCKETS_DIR}/hold"
 CLIENTS_TABLE = "clients"
 CLIENTS_TABLE_LINE = "stick-table type integer size 100k expire 10s store conn_cur"
 _NUMBER_HEADER = "pyswarm-request"
-CLIENT_RULES = (
-    f"http-request set-header {_NUMBER_HEADER} %[rand(2147483647)]",
-    f"http-request track-sc0 req.hdr_val({_NUMBER_HEADER}) table {CLIENTS_TABLE}",
-)
 BACKEND_RULE = f"http-request del-header {_NUMBER_HEADER} unless {IS_HOLDING}"
 
 # haproxy's own queues need a server that is up, and none of its rules can wait for a condition. be_conn_free is
@@ -51,6 +47,13 @@ core.register_action("hold", {{"http-req"}}, function(txn)
   end
 end)
 """
+
+
+def client_rules(*, unless: str) -> Iterator[str]:
+    """For the clients' frontend. ``unless`` is a condition for requests that have no body and need no number."""
+    yield f"http-request del-header {_NUMBER_HEADER}"
+    yield f"http-request add-header {_NUMBER_HEADER} %[rand(2147483647)] unless {unless}"
+    yield f"http-request track-sc0 req.hdr_val({_NUMBER_HEADER}) table {CLIENTS_TABLE} unless {unless}"
 
 
 def server_line(*, enabled: bool) -> str:

@@ -51,6 +51,8 @@ def log_lines(access_log: bool) -> tuple[str, ...]:
         "http-request set-var(txn.log_agent) req.fhdr(user-agent),bytes(0,512)",
         f"http-response set-var(txn.log_server) res.hdr({_SERVER_HEADER})",
         f"http-response del-header {_SERVER_HEADER}",
+        # On the direct path, the server is the task.
+        "http-after-response set-var(txn.log_server) srv_name if { srv_name -m sub . }",
     )
 
 

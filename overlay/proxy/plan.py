@@ -76,7 +76,7 @@ def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) 
     yield from _set_hold(holding(desired) - holding(present), "ready")
     yield from _set_hold(holding(present) - holding(desired), "maint")
     for key in newly_withdrawn(present, desired):
-        yield from (Command(f"set server {server} state maint") for server in server_refs(key))
+        yield from (Command(f"set server {server} state maint") for server in config.server_refs(key))
     for name in present.certificates.keys() - desired.certificates.keys():
         file = config.certificate_file(name)
         yield Command(f"del ssl crt-list {config.CERTIFICATE_LIST} {file}", "deleted")
@@ -118,12 +118,6 @@ def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
     return msgspec.structs.replace(state, withdrawn=withdrawn)
 
 
-def server_refs(key: ServerKey) -> list[str]:
-    """``BACKEND/SERVER`` for each of haproxy's servers that stand for this one."""
-    number, name = key
-    return [f"{config.backend_name(number)}/{each}" for each in config.server_names(name)]
-
-
 def _backend(route: ProxyRoute, before: Backend | None, now_s: float) -> Backend:
     servers = {server_name(server): server for server in route.servers if server.ready}
     until_s = None
@@ -159,13 +153,11 @@ def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[Command]:
             if name in serving:
                 continue
             if name not in present.withdrawn.get(number, {}):
-                for each, line in config.server_lines(name, server).items():
-                    yield Command(
-                        f"add server {config.backend_name(number)}/{each} {line}", "New server registered"
-                    )
-            checked, backup = server_refs((number, name))
-            yield Command(f"enable health {checked}")
-            yield from (Command(f"set server {each} state ready") for each in (checked, backup))
+                for each, line in config.server_lines((number, name), server).items():
+                    yield Command(f"add server {each} {line}", "New server registered")
+            *checked, backup = config.server_refs((number, name))
+            yield from (Command(f"enable health {each}") for each in checked)
+            yield from (Command(f"set server {each} state ready") for each in (*checked, backup))
 
 
 def _set_hold(numbers: Collection[int], state: str) -> Iterator[Command]:

@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import re
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -36,7 +37,7 @@ class RuntimeApi:
         """Ends the requests that still wait for a withdrawn server, and deletes it. Returns whether it is gone:
         haproxy refuses until its connections are closed."""
         answers = []
-        for server in plan.server_refs(key):
+        for server in config.server_refs(key):
             await self.ask(f"shutdown sessions server {server}")
             answers.append(await self.ask(f"del server {server}"))
         return all(answer.startswith(("Server deleted", "No such server")) for answer in answers)
@@ -65,10 +66,13 @@ async def busy_servers(ask: Callable[[str], Awaitable[str]], keys: Collection[Se
 
 
 async def connections(ask: Callable[[str], Awaitable[str]], number: int) -> dict[str, int]:
-    """How many connections each server of a backend has in use."""
-    table = await ask(f"show stat {config.backend_name(number)} {_SERVERS_ONLY} -1")
-    rows = csv.DictReader(table.removeprefix("# ").splitlines())
-    return {row["svname"]: int(row["scur"]) for row in rows if row.get("scur")}
+    """How many connections each server of a backend has in use, on both paths."""
+    counts: Counter[str] = Counter()
+    for backend in config.backend_names(number):
+        table = await ask(f"show stat {backend} {_SERVERS_ONLY} -1")
+        rows = csv.DictReader(table.removeprefix("# ").splitlines())
+        counts.update({row["svname"]: int(row["scur"]) for row in rows if row.get("scur")})
+    return dict(counts)
 
 
 @asynccontextmanager

@@ -59,17 +59,17 @@ def not_ready(app: App) -> ProxyServer:
 
 @asynccontextmanager
 async def load(bench: ProxyBench, name: str) -> AsyncIterator[Counter[str | int]]:
-    """Counts who answers POSTs, which neither the client nor the proxy repeats."""
+    """Counts who answers POSTs, which neither the client nor the proxy repeats, and GETs."""
     answers: Counter[str | int] = Counter()
     done = asyncio.Event()
 
-    async def client() -> None:
+    async def client(method: str) -> None:
         while not done.is_set():
-            answers[await bench.task_of(name, method="POST")] += 1
+            answers[await bench.task_of(name, method=method)] += 1
 
     async with asyncio.TaskGroup() as clients:
-        for _ in range(4):
-            clients.create_task(client())
+        for method in ("POST", "POST", "POST", "GET"):
+            clients.create_task(client(method))
         yield answers
         done.set()
 
@@ -142,7 +142,7 @@ async def test_a_request_that_never_ends_is_cut_off_after_its_task(bench: ProxyB
         with pytest.raises(aiohttp.ClientPayloadError):
             await response.read()
     await until(lambda: "hung" not in bench.process.read("haproxy.cfg"), "the server is deleted")
-    assert "hung" not in await bench.ask("show stat b0 4 -1")
+    assert "hung" not in await bench.ask("show stat -1 4 -1")
 
 
 async def withdraw(bench: ProxyBench, clock: SteppedClock, *routes: ProxyRoute) -> None:
@@ -219,6 +219,21 @@ async def test_a_request_that_waits_for_a_lost_task_ends_in_502(bench: ProxyBenc
     assert (await request, new.requests) == ("502 Bad Gateway\n", [])
 
 
+@pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+async def test_a_get_that_waits_for_a_lost_task_is_repeated(
+    bench: ProxyBench, clock: SteppedClock, version: str
+) -> None:
+    lost, new = await bench.app("lost"), await bench.app("new")
+    await bench.serve(route("shop", SHOP, lost))
+    request = asyncio.ensure_future(bench.curl(SHOP, "/slow", version, "--stderr", "-", "-v"))
+    await until(lambda: lost.requests, "the task has the request")
+    await withdraw(bench, clock, route("shop", SHOP, new))
+    new.release.set()
+    clock.now_s += DELETE_AFTER_S
+    output = await request
+    assert (output.count("> GET /slow"), '"task": "new"' in output, new.requests) == (1, True, ["GET /slow"])
+
+
 async def held(bench: ProxyBench, count: int, timeout_s: float = 60) -> None:
     """Waits until haproxy holds so many requests."""
     async with asyncio.timeout(timeout_s):
@@ -249,11 +264,14 @@ async def test_requests_are_held_while_the_only_task_is_replaced(bench: ProxyBen
     assert (await request, new.requests) == (hashlib.sha256(body).hexdigest(), ["POST /"])
 
 
-async def test_a_request_for_a_task_that_has_crashed_is_held(bench: ProxyBench, clock: SteppedClock) -> None:
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_a_request_for_a_task_that_has_crashed_is_held(
+    bench: ProxyBench, clock: SteppedClock, method: str
+) -> None:
     old, new = await bench.app("old"), await bench.app("new")
     await bench.serve(route("shop", SHOP, old))
     old.kill()
-    request = asyncio.ensure_future(bench.task_of(SHOP, method="POST"))
+    request = asyncio.ensure_future(bench.task_of(SHOP, method=method))
     while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
         assert not request.done()
     await withdraw(bench, clock, route("shop", SHOP))
@@ -279,15 +297,36 @@ async def test_a_held_request_does_not_run_after_its_client_has_left(
 
 
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
-async def test_a_task_does_not_drain_for_a_client_that_has_left(
+async def test_a_held_retry_does_not_run_after_its_client_has_left(
     bench: ProxyBench, clock: SteppedClock, version: str
 ) -> None:
     old, new = await bench.app("old"), await bench.app("new")
     await bench.serve(route("shop", SHOP, old))
-    await bench.curl(SHOP, "/slow", version, "-m", "1", "-d", "x")
+    if "\nVersion: 3." in await bench.ask("show info"):
+        pytest.xfail("a request that came before the hold has lost its number, which haproxy 3 needs")
+    old.kill()
+    request = asyncio.ensure_future(bench.curl(SHOP, "/left", version, "-m", "3"))
+    while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
+        assert not request.done()
+    await withdraw(bench, clock, route("shop", SHOP))
+    await held(bench, 1)
+    await request
+    await held(bench, 0, timeout_s=4)
+    await bench.serve(route("shop", SHOP, new))
+    assert (await bench.task_of(SHOP), new.requests) == ("new", ["GET /"])
+
+
+@pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_a_task_does_not_drain_for_a_client_that_has_left(
+    bench: ProxyBench, clock: SteppedClock, version: str, method: str
+) -> None:
+    old, new = await bench.app("old"), await bench.app("new")
+    await bench.serve(route("shop", SHOP, old))
+    await bench.curl(SHOP, "/slow", version, "-m", "1", *(("-d", "x") if method == "POST" else ()))
     await withdraw(bench, clock, route("shop", SHOP, not_ready(old), new))
     await until(lambda: not bench.draining, "the task has drained")
-    assert old.requests == ["POST /slow"]
+    assert (old.requests, new.requests) == ([f"{method} /slow"], [])
 
 
 async def test_the_timeout_of_a_domain_begins_after_the_hold(bench: ProxyBench) -> None:
@@ -350,11 +389,12 @@ async def test_dead_tasks_are_tried_once_and_used_when_they_are_back(bench: Prox
 
 
 @pytest.mark.long
-async def test_a_request_waits_for_the_only_task_to_listen(bench: ProxyBench) -> None:
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_a_request_waits_for_the_only_task_to_listen(bench: ProxyBench, method: str) -> None:
     app = await bench.app("starting")
     app.kill()
     await bench.serve(route("shop", SHOP, app))
-    request = asyncio.ensure_future(bench.task_of(SHOP, method="POST"))
+    request = asyncio.ensure_future(bench.task_of(SHOP, method=method))
     while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
         assert not request.done()
     await app.start()

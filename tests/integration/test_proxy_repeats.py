@@ -1,13 +1,14 @@
 """A request whose task gives no answer ends in 502, and only an idempotent one is repeated."""
 
 import asyncio
+import csv
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 import pytest_asyncio
 from support.browser import chromium
-from support.proxy_bench import ProxyBench, proxy_bench, route
+from support.proxy_bench import LOOPBACK, ProxyBench, proxy_bench, route
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
@@ -35,6 +36,7 @@ def runs(bench: ProxyBench, request: str) -> int:
 
 async def after_others(bench: ProxyBench, path: str, *options: str) -> str:
     """curl's last output for a request on a used connection, when the proxy has one to each task as well."""
+    await asyncio.gather(*(bench.task_of(SHOP, method="POST") for _ in 2 * bench.apps))  # for a GET's retry
     others = [f"https://{SHOP}:{bench.https_port}/"] * len(bench.apps)
     return (await bench.curl(SHOP, path, *options, "-w", "%{http_code}", *others)).rpartition("}")[2]
 
@@ -50,31 +52,67 @@ async def test_a_request_without_an_answer_ends_in_502(
     assert runs(bench, f"{method} {path}") == most_runs
 
 
+@pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+async def test_a_get_with_a_body_of_unknown_length_runs_once(bench: ProxyBench, version: str) -> None:
+    options = (version, "-X", "GET", "-d", "x" * 100_000, "-H", "Transfer-Encoding: chunked", "-H", "Expect:")
+    assert await after_others(bench, "/crash", *options) == "200502 Bad Gateway\n502"
+    assert runs(bench, "GET /crash") == 1
+
+
+@pytest.fixture
+def upload(tmp_path: Path) -> tuple[str, ...]:
+    """curl's options for a body that no buffer holds."""
+    (file := tmp_path / "upload").write_bytes(bytes(8 * 2**20))
+    return "--data-binary", f"@{file}", "-H", "Expect:", "-m", "20"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
 async def test_an_upload_that_its_task_breaks_off_runs_once(
-    bench: ProxyBench, tmp_path: Path, version: str
+    bench: ProxyBench, upload: tuple[str, ...], version: str
 ) -> None:
-    if "\nVersion: 2." in await bench.ask("show info"):
-        pytest.xfail("haproxy 2.6 does not answer if a task resets the connection before it has the whole request")
-    (file := tmp_path / "upload").write_bytes(bytes(8 * 2**20))
-    status = await bench.curl(SHOP, "/unread", version, "--data-binary", f"@{file}", "-H", "Expect:")
-    assert (runs(bench, "POST /unread"), status) == (1, "502 Bad Gateway\n")
+    answers = {await bench.curl(SHOP, f"/unread?{number}", version, *upload) for number in range(5)}
+    assert [runs(bench, f"POST /unread?{number}") for number in range(5)] == [1] * 5
+    # haproxy 2.6 may end the request before the client has read the answer.
+    assert answers <= {"502 Bad Gateway\n", *([""] if "\nVersion: 2." in await bench.ask("show info") else [])}
+
+
+async def test_a_client_that_retries_a_broken_upload_gets_through(
+    bench: ProxyBench, upload: tuple[str, ...]
+) -> None:
+    await bench.curl(SHOP, "/unread", "--http2", *upload)
+    assert runs(bench, "POST /unread") == 1
+    for app in bench.apps:
+        app.crashes = False
+    for _ in range(2):
+        assert "sha256" in await bench.curl(SHOP, "/unread", "--http2", *upload)
+
+
+@pytest.mark.long
+async def test_a_connection_serves_on_after_a_broken_upload(bench: ProxyBench, upload: tuple[str, ...]) -> None:
+    origin = f"https://{SHOP}:{bench.https_port}"
+    again = ("--next", "-k", "--noproxy", "*", "--resolve", f"{SHOP}:{bench.https_port}:{LOOPBACK}", "-m", "5")
+    for number in range(30):
+        output = await bench.curl(SHOP, "/after", "--http2", *upload, f"{origin}/unread?next{number}", *again)
+        assert '"path": "/after"' in output
 
 
 async def test_an_error_of_the_task_is_an_answer(bench: ProxyBench) -> None:
     for status in (500, 502, 503, 504):
         reply = await bench.raw(SHOP, SHOP, f"/status/{status}")
         assert (reply.status, reply.text, runs(bench, f"GET /status/{status}")) == (status, "from the task", 1)
-    assert (await bench.raw(SHOP, SHOP, "/status/425", method="POST")).status == 425
+    for method, count in (("POST", 1), ("GET", 2)):
+        reply = await bench.raw(SHOP, SHOP, "/status/425", method=method)
+        assert (reply.status, runs(bench, f"{method} /status/425")) == (425, count)
 
 
-async def test_connections_to_tasks_are_kept(bench: ProxyBench) -> None:
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_connections_to_tasks_are_kept(bench: ProxyBench, method: str) -> None:
     await bench.ask("clear counters all")
     for _ in range(100):
-        await bench.task_of(SHOP, method="POST")
-    heading, row = (await bench.ask("show stat b0 2 -1")).splitlines()
-    assert int(row.split(",")[heading.split(",").index("reuse")]) > 50
+        await bench.task_of(SHOP, method=method)
+    backends = csv.DictReader((await bench.ask("show stat -1 2 -1")).splitlines())
+    assert sum(int(each["reuse"] or 0) for each in backends) > 50
 
 
 @pytest.mark.long

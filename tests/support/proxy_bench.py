@@ -122,6 +122,8 @@ class App:
         if request.path in ("/reset", "/unread") and self.crashes and request.transport is not None:
             if request.path == "/reset":
                 await request.read()
+            else:
+                await asyncio.sleep(0.1)  # lets the buffers on the way fill
             linger = struct.pack("ii", 1, 0)
             request.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
             request.transport.abort()

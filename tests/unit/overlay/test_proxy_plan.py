@@ -161,7 +161,7 @@ def test_the_commands_lead_to_what_the_files_say(steps: list[list[ProxyRoute]]) 
             f"b{section.split()[0]}/{line.split()[1]}": not line.endswith(" disabled")
             for section in files["haproxy.cfg"].split("\nbackend b")[1:]
             for line in section.splitlines()
-            if line.startswith("  server ")
+            if line.startswith("  server ") and not line.startswith("  server tasks ")
         }
         assert lines(state, after(state, *step)) == []
 
