@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 
 #: The first manager has this long before the others are tried too. A login over SSH mostly takes less.
 _HEAD_START_S = 1.0
-#: How long a manager without a leader is kept waiting for one with a leader.
-_LEADERLESS_WAIT_S = 2.5
+#: How long a manager without a leader is kept waiting for one with a leader. That takes a login, and mostly the
+#: start of an idle gateway.
+_LEADERLESS_WAIT_S = 5.0
 
 Remote: TypeAlias = "SshTransport | TcpTransport"
 
