@@ -53,11 +53,8 @@ async def connected(sender: End, receiver: End) -> int:
 
 async def copy(source: Path, target: Path, *, is_last: bool = False, baseline: Baseline | None = None) -> int:
     """The first round or the last one."""
-    used = await used_bytes(source)
     return await connected(
-        lambda stream: rsync.send(
-            stream, Files(source), used, is_first=not is_last, is_last=is_last, baseline=baseline
-        ),
+        lambda stream: rsync.send(stream, Files(source), is_first=not is_last, is_last=is_last, baseline=baseline),
         lambda stream: rsync.receive(stream, target, is_last=is_last),
     )
 
@@ -149,6 +146,28 @@ async def test_holes_that_appear_during_a_move_are_kept(source: Path, target: Pa
     await copy(source, target, is_last=True)
     assert (target / name).read_bytes() == (source / name).read_bytes()
     assert await used_bytes(target) < await used_bytes(source) + MIB
+
+
+async def test_hard_links_do_not_make_holes_seem_negligible(source: Path, target: Path) -> None:
+    (source / "file").write_bytes(random.Random(1).randbytes(MIB))
+    for number in range(200):
+        os.link(source / "file", source / f"link{number}")
+    with (source / "sparse").open("wb") as file:
+        file.truncate(8 * MIB)
+    await copy(source, target, is_last=True)
+    assert await used_bytes(target) < await used_bytes(source) + MIB
+
+
+@pytest.mark.parametrize(("length_gib", "sizes"), [(1, ["8192"]), (40, ["16384"]), (1024, [])])
+async def test_blocks_are_only_so_small_that_rsync_can_hold_the_checksums_of_a_sparse_file(
+    source: Path, length_gib: int, sizes: list[str]
+) -> None:
+    """Only the options are checked, as rsync would read all those zeros."""
+    (source / "small").write_text("data")
+    with (source / "disk").open("wb") as file:
+        file.truncate(length_gib * 2**30)
+    options = await rsync._options(source, is_first=False)
+    assert [each.partition("=")[2] for each in options if each.startswith("--block-size")] == sizes
 
 
 async def test_the_last_round_reads_only_what_has_changed_in_any_way(
@@ -261,9 +280,7 @@ async def test_a_single_file_is_sent_without_its_neighbours(source: Path, tmp_pa
         file.write_text(text)
         os.utime(file, (0, 0))
         await connected(
-            partial(
-                rsync.send, files=Files(file, is_file=True), used_bytes=0, is_first=not is_last, is_last=is_last
-            ),
+            partial(rsync.send, files=Files(file, is_file=True), is_first=not is_last, is_last=is_last),
             partial(rsync.receive, directory=copied, is_last=is_last),
         )
     assert {each.name: each.read_text() for each in copied.iterdir()} == {"db": "new"}

@@ -11,7 +11,7 @@ from typing import Any
 
 from pyswarm.agent.volumes.backups.blocks import update_copy
 from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, as_pattern, is_unchanged, survey
-from pyswarm.agent.volumes.local.directories import flush, is_sparse
+from pyswarm.agent.volumes.local.directories import file_sizes, flush
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition
@@ -58,8 +58,8 @@ class RsyncCopy:
         self._began_s = int(time.time()) - CLOCK_MARGIN_S
         # A write through a memory mapping changes the file's time only if its page is clean.
         await flush(self._source.path)
-        # Looking for zeros nearly doubles rsync's work. ``is_sparse`` would enter the excluded file systems.
-        keeps_holes = bool(self._source.excluded) or await is_sparse(self._source.path)
+        # Looking for zeros nearly doubles rsync's work. ``file_sizes`` would enter the excluded file systems.
+        keeps_holes = bool(self._source.excluded) or (await file_sizes(self._source.path)).is_sparse
         try:
             await self._guard(partial(self._update, [], keeps_holes=keeps_holes))
         except ProgramFailed as exc:

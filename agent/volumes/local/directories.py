@@ -2,16 +2,28 @@
 
 from collections.abc import Iterable
 from pathlib import Path
+from typing import NamedTuple
 
 from pyswarm.common.system.programs import output_of
 
 #: As a share of what the files take of their disk.
 _NEGLIGIBLE_HOLES = 0.05
-#: Reads the length and the blocks of each file, and prints the bytes of all blocks and of all holes.
+#: Reads the length, blocks and links of each file. Prints the bytes of all blocks, of all holes and of the longest
+#: file. Blocks count once for all their hard links, which would otherwise make any hole seem negligible.
 _SUMS = """
-{ bytes = $2 * 512; used += bytes; if ($1 > bytes) holes += $1 - bytes }
-END { printf "%.0f %.0f", used, holes }
+{ bytes = $2 * 512; used += bytes / ($3 ? $3 : 1); if ($1 > bytes) holes += $1 - bytes }
+$1 > longest { longest = $1 }
+END { printf "%.0f %.0f %.0f", used, holes, longest }
 """
+
+
+class FileSizes(NamedTuple):
+    """What decides how files are best copied."""
+
+    #: The length of the longest, with its holes.
+    longest_bytes: int
+    #: Whether a copy needs to keep their holes, as it would otherwise take noticeably more of its disk.
+    is_sparse: bool
 
 
 async def flush(directory: Path) -> None:
@@ -26,9 +38,8 @@ async def used_bytes(directory: Path, excluded: Iterable[Path] = ()) -> int:
     return int((await output_of(["sh", "-c", script, directory, *options])).partition(b"\t")[0] or 0)
 
 
-async def is_sparse(path: Path) -> bool:
-    """Whether a copy needs to keep the holes of the files, as it would otherwise take noticeably more of its disk.
-    Files that vanish meanwhile are left out."""
-    script = r"""find -H "$0" -type f -printf '%s %b\n' | awk "$1" """
-    used, holes = map(int, (await output_of(["sh", "-c", script, path, _SUMS])).split())
-    return holes > used * _NEGLIGIBLE_HOLES
+async def file_sizes(path: Path) -> FileSizes:
+    """Measures a file, or those below a directory. Files that vanish meanwhile are left out."""
+    script = r"""find -H "$0" -type f -printf '%s %b %n\n' | awk "$1" """
+    used, holes, longest = map(int, (await output_of(["sh", "-c", script, path, _SUMS])).split())
+    return FileSizes(longest, is_sparse=holes > used * _NEGLIGIBLE_HOLES)

@@ -141,11 +141,8 @@ class Mover:
             files = await self._source_files(order.volume, tasks_may_run=not order.is_last)
             if is_path(name) and files.is_file != (FILE_LABEL in order.volume.labels):
                 raise FailedPrecondition(f"{name} has changed between file and directory: try again in a minute")
-            size_bytes = order.volume.used_bytes
-            job.progress(0, size_bytes if order.is_first else 0)
-            await rsync.send(
-                stream, files, size_bytes, is_first=order.is_first, is_last=order.is_last, baseline=baseline
-            )
+            job.progress(0, order.volume.used_bytes if order.is_first else 0)
+            await rsync.send(stream, files, is_first=order.is_first, is_last=order.is_last, baseline=baseline)
         if baseline is not None and not order.is_last:
             self._keep_baseline(name, baseline)
         return stream.sent_bytes

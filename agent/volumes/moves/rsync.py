@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from pyswarm.agent.volumes.local.directories import is_sparse
+from pyswarm.agent.volumes.local.directories import file_sizes
 from pyswarm.agent.volumes.moves.changed import Baseline, receive_changed
 from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
@@ -34,7 +34,7 @@ _OPTIONS = (
     *("--inplace", "--no-whole-file", "--modify-window=-1", "--no-motd", "--blocking-io"),
 )
 #: Smaller blocks than rsync's own choice send less for a database's scattered pages. Its memory grows with their
-#: number, so only up to a size.
+#: number in one file, holes included, and it gives up at 1 GiB. So only up to a length.
 _BLOCK_SIZES_BYTES, _MAX_BLOCKS = (8 * 1024, 16 * 1024), 4 * 2**20
 #: Costs less than the relay of what it saves. The ends agree on the algorithm, which is zstd since rsync 3.2.
 _COMPRESSION = ("--compress", "--compress-level=1")
@@ -66,7 +66,6 @@ _NO_ROOM = ("No space left on device", "Disk quota exceeded")
 async def send(
     stream: ByteStream,
     files: Files,
-    used_bytes: int,
     *,
     is_first: bool,
     is_last: bool,
@@ -83,7 +82,7 @@ async def send(
     argv = [
         *_WITH_SOCKET,
         require_program("rsync"),
-        *await _options(files.path, used_bytes, is_first=is_first),
+        *await _options(files.path, is_first=is_first),
         "--rsh",
         _REMOTE_SHELL,
         f"./{name}",
@@ -99,17 +98,15 @@ async def send(
         raise _explained(exit_code, stderr)
 
 
-async def _options(path: Path, used_bytes: int, *, is_first: bool) -> list[str]:
-    options = list(_OPTIONS)
-    options += [f"--block-size={size}" for size in _BLOCK_SIZES_BYTES if used_bytes <= size * _MAX_BLOCKS][:1]
-    # The first round's progress is the share of the volume's bytes that it has sent.
-    if not is_first:
-        options += _COMPRESSION
-    # In a file that exists, this punches a hole for each block that begins or ends with a zero, changed or not.
-    # Most pages of a database do, and each hole waits for the disk.
-    if is_first or await is_sparse(path):
-        options.append("--sparse")
-    return options
+async def _options(path: Path, *, is_first: bool) -> list[str]:
+    if is_first:
+        # Not compressed, as its progress is the share of the volume's bytes that it has sent.
+        return [*_OPTIONS, "--sparse"]
+    sizes = await file_sizes(path)
+    blocks = [f"--block-size={size}" for size in _BLOCK_SIZES_BYTES if sizes.longest_bytes <= size * _MAX_BLOCKS]
+    # In a file that exists, --sparse punches a hole for each block that begins or ends with a zero, changed or
+    # not. Most pages of a database do, and each hole waits for the disk.
+    return [*_OPTIONS, *_COMPRESSION, *blocks[:1], *(["--sparse"] if sizes.is_sparse else [])]
 
 
 async def receive(stream: ByteStream, directory: Path, *, is_last: bool) -> None:
