@@ -338,6 +338,7 @@ def _tasks(settings: ProxySettings) -> Iterator[str]:
     yield f"http-response track-sc0 srv_name table {WEBSOCKETS_TABLE} if {{ status 101 }}"
     yield from options.task_rules()
     yield from direct.TASK_RULES
+    yield from hold.TASK_RULES
     yield grpc.TASK_RULE
     yield from task_log_lines(settings.access_log)
     yield "use_backend %[var(txn.route),field(1,:)]"

@@ -24,7 +24,13 @@ _SOCKET = f"unix@{SOCKETS_DIR}/hold"
 CLIENTS_TABLE = "clients"
 CLIENTS_TABLE_LINE = "stick-table type integer size 100k expire 10s store conn_cur"
 _NUMBER_HEADER = "pyswarm-request"
-BACKEND_RULE = f"http-request del-header {_NUMBER_HEADER} unless {IS_HOLDING}"
+#: For the frontend that chooses the task. No task is to see the number, but a request that tries one may be held
+#: later, when no rule runs any more. So `SERVER` gets it as the client's IPv4 address, in the PROXY protocol.
+TASK_RULES = (
+    f"http-request set-src req.hdr_val({_NUMBER_HEADER})",
+    "http-request set-dst src",
+    f"http-request del-header {_NUMBER_HEADER}",
+)
 
 # haproxy's own queues need a server that is up, and none of its rules can wait for a condition. be_conn_free is
 # positive only while `SERVER` is the only one in use, as no other has a maxconn; in haproxy 2.6, Lua cannot call
@@ -58,12 +64,13 @@ def client_rules(*, unless: str) -> Iterator[str]:
 
 def server_line(*, enabled: bool) -> str:
     """The line for each backend."""
-    return f"server {SERVER} {_SOCKET} backup maxconn 100000 pool-max-conn 0{'' if enabled else ' disabled'}"
+    line = f"server {SERVER} {_SOCKET} backup send-proxy-v2 maxconn 100000 pool-max-conn 0"
+    return line if enabled else f"{line} disabled"
 
 
 def listen_lines(find_route: Iterable[str], tasks_socket: str) -> Iterator[str]:
     """The lines of ``listen hold``. ``find_route`` are the rules that set ``txn.route``."""
-    yield f"bind {_SOCKET} mode 600"
+    yield f"bind {_SOCKET} mode 600 accept-proxy"
     yield "option http-server-close"
     # The service's own timeouts hold before and after this.
     yield from ("timeout server 24d", "timeout tunnel 24d")
@@ -74,6 +81,7 @@ def listen_lines(find_route: Iterable[str], tasks_socket: str) -> Iterator[str]:
     yield "http-request track-sc0 var(txn.backend)"
     yield f"http-request deny deny_status 503 if {{ sc0_conn_cur gt {MAX_HELD_PER_SERVICE} }}"
     yield f"http-request deny deny_status 503 if {{ fe_conn gt {MAX_HELD} }}"
+    yield f"http-request set-header {_NUMBER_HEADER} %[src,hex,hex2i] if {{ src -m found }}"
     yield "http-request lua.hold"
     yield "http-request deny deny_status 503 unless { var(txn.released) -m found }"
     yield f"server tasks {tasks_socket} pool-max-conn 0"

@@ -65,7 +65,6 @@ _STICKY = (
 #: For each backend that has tasks. A server that is down or withdrawn is not used.
 BACKEND_RULES = (
     "use-server %[var(txn.server)] if { var(txn.server) -m found }",
-    hold.BACKEND_RULE,
     "http-request set-timeout server var(txn.timeout_s),mul(1000) if { var(txn.timeout_s) -m found }",
     # A held request passes its backend again, and only then does the task's time begin.
     f"http-request set-timeout server var(txn.timeout_s),add({2 * hold.HOLD_S}),mul(1000)"

@@ -264,7 +264,7 @@ async def test_requests_are_held_while_the_only_task_is_replaced(bench: ProxyBen
     assert (await request, new.requests) == (hashlib.sha256(body).hexdigest(), ["POST /"])
 
 
-@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize("method", [pytest.param("GET", marks=pytest.mark.long), "POST"])
 async def test_a_request_for_a_task_that_has_crashed_is_held(
     bench: ProxyBench, clock: SteppedClock, method: str
 ) -> None:
@@ -296,16 +296,16 @@ async def test_a_held_request_does_not_run_after_its_client_has_left(
     assert (await bench.task_of(SHOP), new.requests) == ("new", ["GET /"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
+@pytest.mark.parametrize("body", [(), ("-d", "x" * 100_000)], ids=["GET", "POST"])
 async def test_a_held_retry_does_not_run_after_its_client_has_left(
-    bench: ProxyBench, clock: SteppedClock, version: str
+    bench: ProxyBench, clock: SteppedClock, version: str, body: tuple[str, ...]
 ) -> None:
     old, new = await bench.app("old"), await bench.app("new")
     await bench.serve(route("shop", SHOP, old))
-    if "\nVersion: 3." in await bench.ask("show info"):
-        pytest.xfail("a request that came before the hold has lost its number, which haproxy 3 needs")
     old.kill()
-    request = asyncio.ensure_future(bench.curl(SHOP, "/left", version, "-m", "3"))
+    request = asyncio.ensure_future(bench.curl(SHOP, "/left", version, "-m", "3", *body))
     while ",DOWN," not in await bench.ask("show stat b0 4 -1"):
         assert not request.done()
     await withdraw(bench, clock, route("shop", SHOP))
@@ -317,7 +317,7 @@ async def test_a_held_retry_does_not_run_after_its_client_has_left(
 
 
 @pytest.mark.parametrize("version", ["--http1.1", "--http2"])
-@pytest.mark.parametrize("method", ["GET", "POST"])
+@pytest.mark.parametrize("method", [pytest.param("GET", marks=pytest.mark.long), "POST"])
 async def test_a_task_does_not_drain_for_a_client_that_has_left(
     bench: ProxyBench, clock: SteppedClock, version: str, method: str
 ) -> None:
