@@ -4,10 +4,11 @@
 GLOBAL_LINES = (".if version_atleast(2.9)", "tune.disable-zero-copy-forwarding", ".endif")
 
 TABLE = "uploads"
-#: An entry expires this long after its upload has ended. ``gpt0`` is 1 until the upload is answered.
-TABLE_LINE = "stick-table type binary len 20 size 100k expire 2s store conn_cur,gpt0"
+#: An entry expires this long after its upload has ended. ``gpc0`` is positive until the upload is answered.
+TABLE_LINE = "stick-table type binary len 20 size 100k expire 2s store conn_cur,gpc0"
 
 _IS_REPEATED = "{ var(txn.repeated) -m found }"
+_CLEAR_MARK = "set-var(txn.unanswered) sc2_clr_gpc0"
 #: For the clients' frontend. haproxy 2.6 ends such an upload with HTTP/2's REFUSED_STREAM, on which clients send
 #: it again by themselves. That repetition gets the 502 and clears the mark, so a deliberate retry passes. A small
 #: body is sent in one piece, and a client cannot repeat one that it streams without a length.
@@ -17,10 +18,11 @@ CLIENT_RULES = (
     ' "%[var(txn.client)] %[method] %[var(txn.host)] %[req.hdr(content-length)] %[pathq,sha1,hex]"'
     " if { req.hdr_val(content-length) gt 16000 } { fc_http_major eq 2 }",
     f"http-request track-sc2 var(txn.upload),sha1 table {TABLE} if {{ var(txn.upload) -m found }}",
-    "http-request set-var(txn.repeated) bool(1) if { sc2_conn_cur eq 1 } { sc_get_gpt0(2) eq 1 }",
-    "http-request sc-set-gpt0(2) 1",
-    f"http-request sc-set-gpt0(2) 0 if {_IS_REPEATED}",
+    "http-request set-var(txn.repeated) bool(1) if { sc2_conn_cur eq 1 } { sc2_get_gpc0 gt 0 }",
+    "http-request sc-inc-gpc0(2)",
     f"http-request deny deny_status 502 if {_IS_REPEATED}",
-    "http-response sc-set-gpt0(2) 0",
+    f"http-response {_CLEAR_MARK}",
+    # 400 is haproxy's own answer to a client that has given up waiting, and may well try again at once.
+    f"http-after-response {_CLEAR_MARK} if {_IS_REPEATED} || {{ status 400 }}",
     ".endif",
 )

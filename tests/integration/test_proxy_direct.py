@@ -69,6 +69,7 @@ async def test_a_route_is_protected_before_its_direct_path_is_removed(bench: Pro
     assert await bench.task_of(SHOP) == 403
 
 
+@pytest.mark.long
 async def test_each_service_uses_its_tasks_in_turn(bench: ProxyBench) -> None:
     apps = [await bench.app(name) for name in "abcd"]
     await bench.serve(route("shop", SHOP, *apps), route("blog", BLOG, *apps[:2]))
@@ -76,6 +77,7 @@ async def test_each_service_uses_its_tasks_in_turn(bench: ProxyBench) -> None:
     assert (Counter(answers[::2]), Counter(answers[1::2])) == (Counter("abcd" * 2), Counter("ab" * 4))
 
 
+@pytest.mark.long
 async def test_a_dead_task_is_tried_once_and_used_when_it_is_back(bench: ProxyBench) -> None:
     apps = [await bench.app(name) for name in "abc"]
     await bench.serve(route("shop", SHOP, *apps))
@@ -95,6 +97,7 @@ async def test_headers_between_the_frontends_reach_neither_task_nor_client(bench
     assert not [name for name in names if name.startswith("pyswarm")]
 
 
+@pytest.mark.long
 async def test_an_answer_that_is_not_http_is_retried_once(bench: ProxyBench) -> None:
     requests = []
 

@@ -89,6 +89,18 @@ async def test_a_client_that_retries_a_broken_upload_gets_through(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("size_bytes", "tries"), [(20_000, 2), (8 * 2**20, 3)], ids=["sent", "sending"])
+async def test_an_upload_that_its_client_gave_up_can_be_sent_again(
+    bench: ProxyBench, tmp_path: Path, size_bytes: int, tries: int
+) -> None:
+    """haproxy 2.6 runs no rule for a client that leaves while sending, so its next try may be refused."""
+    (file := tmp_path / "upload").write_bytes(bytes(size_bytes))
+    for _ in range(tries):
+        await bench.curl(SHOP, "/slow", "--http2", "--data-binary", f"@{file}", "--limit-rate", "200k", "-m", "1")
+    assert runs(bench, "POST /slow") >= 2
+
+
+@pytest.mark.long
 async def test_a_connection_serves_on_after_a_broken_upload(bench: ProxyBench, upload: tuple[str, ...]) -> None:
     origin = f"https://{SHOP}:{bench.https_port}"
     again = ("--next", "-k", "--noproxy", "*", "--resolve", f"{SHOP}:{bench.https_port}:{LOOPBACK}", "-m", "5")
