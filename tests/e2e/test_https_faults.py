@@ -47,6 +47,12 @@ def serve(cluster: Cluster, name: str, *options: str) -> HttpsClient:
     return client
 
 
+def reported_ports(cluster: Cluster) -> set[str]:
+    """Returns the ports on which the managers believe that programs of any host listen."""
+    _, hosts = cluster.request("POST", "/pyswarm/stacks/foreign", {})
+    return {port for host in hosts for port in host["Listening"]}
+
+
 def proxy_directory(cluster: Cluster, host: str) -> Path:
     return Path(cluster.lab.socket(host)).parent / "proxy"
 
@@ -159,6 +165,8 @@ def test_a_host_says_why_its_proxy_cannot_run(cluster: Cluster) -> None:
 
     client.wait_served(cluster.hosts)
     wait_until(lambda: "ProxyError" not in cluster.get("/nodes/h2")["Status"], 30, "the error ends")
+    # A host reports its ports every few seconds, and until then the next first domain would be refused.
+    wait_until(lambda: "tcp/80" not in reported_ports(cluster), 30, "h2 reports that the port is free")
 
 
 def test_the_proxy_ends_with_the_last_domain_and_when_its_host_leaves(cluster: Cluster) -> None:
