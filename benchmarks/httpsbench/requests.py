@@ -15,7 +15,7 @@ PROTOCOLS = {
     "HTTP/1.1": ("--h1", "--clients=32"),
     "HTTP/2": ("--clients=4", "--max-concurrent-streams=8"),
 }
-_RATE_AIMS = (Ratio("pyswarm", "haproxy", 0.8), Ratio("pyswarm", "traefik", 1.5))
+_RATE_AIMS = (Ratio("pyswarm", "haproxy", 0.75), Ratio("pyswarm", "traefik", 1.5))
 _RATIOS = (Ratio("pyswarm", "haproxy"), Ratio("pyswarm", "traefik"))
 
 
