@@ -19,11 +19,13 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import (
+    ContainerSpec,
+    Mount,
     NodeState,
     NodeStatus,
     Service,
-    ServiceSpec,
     Task,
+    TaskSpec,
     Volume,
     VolumeClaim,
     VolumePrune,
@@ -185,7 +187,9 @@ async def test_the_volumes_of_a_slot_avoid_a_full_node_and_fail_over_together(
 ) -> None:
     full, roomy = sorted((1, 2), key=lambda position: swarm.hosts.ids[position])
     monkeypatch.setattr(swarm.hosts.volumes[full].store, "free_bytes", lambda: 0)
-    await swarm.store.update(lambda tx: tx.create(Service(id=SERVICE, spec=ServiceSpec(name="db"))))
+    mounts = tuple(Mount(type="volume", source=name, target=f"/{name}") for name in ("data", "wal"))
+    spec = replace(sized_spec("db"), task_template=TaskSpec(container_spec=ContainerSpec(mounts=mounts)))
+    await swarm.store.update(lambda tx: tx.create(Service(id=SERVICE, spec=spec)))
     data, wal = await swarm.hosts.create("data"), await swarm.hosts.create("wal")
     claims = (VolumeClaim(service_id=SERVICE, service_name="db", slot=1),)
     await swarm.change(wal, claims=claims)
