@@ -209,6 +209,7 @@ def test_a_connection_outlasts_a_restart_a_new_key_and_a_new_standby(world: Worl
         tell_state(world, {"n1": "n3", "n3": "n1"})
         table = ("nft", "list", "set", "ip", REPLICATION_TABLE, "callers")
         wait_until(lambda: ONE not in world.two.sh(*table), 20, "the former standby closes its port")
+        wait_until(lambda: pings(world.one, ONE, TWO), 40, "the tunnel works with the new key")
         with as_kernel(world):
             client.sendall(b"later")
             assert accepted.recv(5) == b"later"
