@@ -32,6 +32,7 @@ _KERNEL_PARAMETERS = ("apparmor=0", "quiet", "audit=0", "norandmaps")
 
 def make_disk() -> Path:
     """Returns a new root disk, on which this clone is installed."""
+    image = str(debian_image.root_file_system())  # its name has a digest of its options
 
     def make_folder() -> None:
         VirtualMachine.ensure_folder()
@@ -41,9 +42,9 @@ def make_disk() -> Path:
             *(str(VirtualMachine.folder / name) for name in ("disk", "vmlinuz")),
             str(FOLDER),
         )
-        run(str(_DISK_SCRIPT), str(FOLDER), str(debian_image.root_file_system()))
+        run(str(_DISK_SCRIPT), str(FOLDER), image)
 
-    make_once(FOLDER, make_folder, _DISK_SCRIPT)
+    make_once(FOLDER, make_folder, *VirtualMachine.inputs(), _DISK_SCRIPT.read_text(), image)
     disk = FOLDER / "installed"
     run("cp", "--sparse=always", str(FOLDER / "disk"), str(disk))
     preinstall(disk)

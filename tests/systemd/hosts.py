@@ -17,7 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from pyroute2 import netns
-from support.dependencies import CONSTRAINTS
+from support.dependencies import CONSTRAINTS, FOR_BUILD
 from support.env import wait_until
 from support.steps import step
 from systemd.wheels import fetch_wheels
@@ -44,6 +44,9 @@ class Host(ABC):
     heartbeat = ""
     #: Where what hosts of this kind are made from is kept.
     folder: Path
+    #: Debian's release, and the packages that such hosts have before pyswarm is installed.
+    suite = "bookworm"
+    packages: tuple[str, ...] = _ENGINE
 
     def __init__(self, name: str, address: str) -> None:
         self.name = name
@@ -52,12 +55,17 @@ class Host(ABC):
     @classmethod
     def ensure_folder(cls) -> None:
         """Makes the folder, unless it has what this clone depends on."""
-        make_once(cls.folder, cls.make_folder)
+        make_once(cls.folder, cls.make_folder, *cls.inputs())
 
     @classmethod
-    @abstractmethod
+    def inputs(cls) -> tuple[str, ...]:
+        """What decides the folder's content, apart from pyswarm's dependencies."""
+        return (cls.suite, *cls.packages, (HERE / "root.sh").read_text())
+
+    @classmethod
     def make_folder(cls) -> None:
         """Makes what all hosts of this kind start from. Debian's packages come from its archive."""
+        make_root(cls.folder, cls.suite, *cls.packages)
 
     @abstractmethod
     def sh(self, command: str, check: bool = True) -> str:
@@ -126,10 +134,6 @@ class Container(Host):
         for device in ("lo", "eth0"):
             run("ip", "-n", self._netns, "link", "set", device, "up")
 
-    @classmethod
-    def make_folder(cls) -> None:
-        make_root(cls.folder, "bookworm", *_ENGINE)
-
     def _boot(self) -> subprocess.Popen[bytes]:
         boot = [str(HERE / "boot.sh"), str(self.folder / "root"), str(self.folder / self.name), self.name]
         enter = ["nsenter", f"--net=/run/netns/{self._netns}"]
@@ -176,6 +180,12 @@ class VirtualMachine(Host):
     limit_s = 3600.0
     heartbeat = "10s"
     folder = Path("/var/tmp/systemd-machines")
+    #: To unpack them takes an emulated processor a quarter of an hour.
+    packages = (
+        *_ENGINE,
+        *("udev", "kmod", "etcd-server", "nftables", "python3-venv"),
+        *("btrfs-progs", "xfsprogs", "restic", "rsync", "haproxy"),
+    )
     #: An emulated processor is some 40 times slower, so at full speed ordinary work would run into every timeout.
     _CLOCK_RATE = 0.1
     _CLOCKS_STARTED = datetime.now(UTC)
@@ -190,21 +200,12 @@ class VirtualMachine(Host):
             run("ip", "link", "set", name, "master", "switch", "up")
 
     @classmethod
+    def inputs(cls) -> tuple[str, ...]:
+        return (*super().inputs(), (HERE / "disk.sh").read_text())
+
+    @classmethod
     def make_folder(cls) -> None:
-        # To unpack them takes an emulated processor a quarter of an hour.
-        packages = (
-            "udev",
-            "kmod",
-            "etcd-server",
-            "nftables",
-            "python3-venv",
-            "btrfs-progs",
-            "xfsprogs",
-            "restic",
-            "rsync",
-            "haproxy",
-        )
-        make_root(cls.folder, "bookworm", *_ENGINE, *packages)
+        super().make_folder()
         run(str(HERE / "disk.sh"), str(cls.folder))
 
     def _boot(self) -> subprocess.Popen[bytes]:
@@ -279,10 +280,10 @@ def run_in_machine(address: str, command: str, limit_s: float, check: bool = Tru
     return output
 
 
-def make_once(folder: Path, make: Callable[[], None], *scripts: Path) -> None:
-    """Fills a folder with packages, unless it has those that this clone depends on, from the same scripts."""
-    needed = repr(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"])
-    needed += "".join(script.read_text() for script in (CONSTRAINTS, HERE / "root.sh", *scripts))
+def make_once(folder: Path, make: Callable[[], None], *inputs: str) -> None:
+    """Fills a folder with packages, unless it has those that this clone depends on, from the same inputs."""
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+    needed = "\n".join((*dependencies, *FOR_BUILD, CONSTRAINTS.read_text(), *inputs))
     stamp = folder / "made"
     if not stamp.exists() or stamp.read_text() != needed:
         with step(f"packages are fetched into {folder}, once"):

@@ -39,7 +39,7 @@ class Laptop:
     def install_client(self) -> None:
         """Installs this clone as pipx does, with an Intel Mac's dependencies, and deletes the source."""
         python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
-        make_once(_WHEELS, lambda: fetch_wheels(_WHEELS, python_version, **INTEL_MAC))
+        make_once(_WHEELS, lambda: fetch_wheels(_WHEELS, python_version, **INTEL_MAC), python_version)
         source = shutil.copytree(ROOT, self.home / "source", ignore=NOT_CLONED)
         run(sys.executable, "-m", "venv", "--without-pip", f"{self.home}/venv")
         pip = (sys.executable, "-m", "pip", "--isolated", "--python", f"{self.home}/venv/bin/python", "install")

@@ -16,7 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Event, Thread
 
-from systemd.hosts import PREFIX, SWITCH, Container, make_root, netns_of, run, switch
+from systemd.hosts import PREFIX, SWITCH, Container, netns_of, run, switch
 
 #: The network namespace of the servers' customer.
 INTERNET = f"{SWITCH}-internet"
@@ -60,7 +60,7 @@ _DISABLE_ROOT = (
 class Server(Container):
     """A rented host: it has an SSH server and sudo, and neither an engine nor Python."""
 
-    suite: str
+    packages = ("openssh-server", "sudo")
 
     def __init_subclass__(cls) -> None:
         cls.folder = Path(f"/var/tmp/{PREFIX}ssh-hosts/{cls.suite}")
@@ -69,10 +69,6 @@ class Server(Container):
         number = _SERVER_NUMBERS[position]
         self.public_address = f"{PUBLIC_NETWORK}.{number}"
         super().__init__(name, f"{PRIVATE_NETWORK}.{number}")
-
-    @classmethod
-    def make_folder(cls) -> None:
-        make_root(cls.folder, cls.suite, "openssh-server", "sudo")
 
     def _plug_in(self) -> None:
         super()._plug_in()
