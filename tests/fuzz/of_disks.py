@@ -2,8 +2,12 @@
 
 import hashlib
 import os
+from contextlib import suppress
 from functools import cache
+from itertools import product
 from pathlib import Path
+
+import msgspec
 
 from fuzz.target import Target, scratch
 from pyswarm.common.backups import swarm_file as backup_file
@@ -12,6 +16,7 @@ from pyswarm.manager.consensus.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
 from pyswarm.manager.consensus.raft.keys import Keyring
+from pyswarm.manager.consensus.state import entry as fmt
 from pyswarm.manager.consensus.state.machine import CorruptStateError, Machine
 
 GOLDEN = Path(__file__).parent.parent / "golden" / "state"
@@ -21,6 +26,35 @@ FILE = Path("fuzzed")
 def golden(*names: str) -> list[bytes]:
     """The lines of these files in ``tests/golden``."""
     return [bytes.fromhex(line) for name in names for line in (GOLDEN / name).read_text().split()]
+
+
+@cache
+def newer_objects() -> list[fmt.Stored]:
+    """The golden objects of format 3 and later."""
+    found = []
+    names = sorted(path.name for path in GOLDEN.glob("*_v[3-9].hex"))
+    for data, kind in product(golden(*names), fmt.KINDS):
+        # The files do not name their kinds. Another kind refuses an object, or drops some of its fields.
+        with suppress(msgspec.DecodeError):
+            stored = fmt.decode_object(kind, msgspec.Raw(data))
+            if msgspec.msgpack.decode(data).keys() <= msgspec.msgpack.decode(fmt.encode_object(stored)).keys():
+                found.append(stored)
+    return found
+
+
+def entries() -> list[bytes]:
+    """Entries of the first two formats, and one that creates each newer object."""
+    found = golden("entry_v1.hex", "entry_v1b.hex", "entry_v2.hex", "entry_files_v1.hex")
+    for stored in newer_objects():
+        change = fmt.ObjectChange("create", fmt.kind_of(stored), stored.id, obj=fmt.encode_object(stored))
+        found.append(fmt.encode_entry([fmt.encode_record(fmt.TransactionRecord("r", (change,)))], fmt.SCHEMA))
+    return found
+
+
+def states() -> list[bytes]:
+    """A snapshot of the first format, and one with each newer object."""
+    tables = ({fmt.kind_of(stored): {stored.id: stored}} for stored in newer_objects())
+    return golden("snapshot_v1.hex") + [b"".join(fmt.snapshot_pieces(1, each, (), fmt.SCHEMA)) for each in tables]
 
 
 @cache
@@ -78,18 +112,13 @@ def read_backup(data: bytes) -> None:
 
 TARGETS: dict[str, Target] = {
     "journal": Target(read_journal, journal, (RaftStorageError,), share=8),
-    "entry": Target(
-        apply_entry,
-        lambda: golden("entry_v1.hex", "entry_v1b.hex", "entry_v2.hex", "entry_files_v1.hex"),
-        (NewerRelease,),
-        "msgpack",
-    ),
+    "entry": Target(apply_entry, entries, (NewerRelease,), "msgpack"),
     "snapshot-file": Target(
         read_snapshot,
         lambda: [snapshots.encode_snapshot(SnapshotInfo(5, 1, ()), b"state")],
         (RaftStorageError,),
         share=8,
     ),
-    "snapshot": Target(restore, lambda: golden("snapshot_v1.hex"), (CorruptStateError, NewerRelease), "msgpack"),
+    "snapshot": Target(restore, states, (CorruptStateError, NewerRelease), "msgpack"),
     "backup": Target(read_backup, lambda: golden("backup_v1.hex"), share=8),
 }
