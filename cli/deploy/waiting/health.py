@@ -202,13 +202,15 @@ class _ServiceHealth:
         wanted = _wanted_count(service, snapshot, completed)
         done = len(completed | {slot_of(task) for task in serving})
         ages_s = [(now - self._running_since.setdefault(task["ID"], now)).total_seconds() for task in serving]
-        count = f"{done}/{wanted} {'completed' if job or (completed and not serving) else 'running'}"
         update = _update_of(service)
         is_updating = update.get("State") in ("updating", "rollback_started")
         has_old = any(
             is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
             for task in snapshot.tasks_of(service)
         )
+        # "0/3 running" would read as an outage while the old tasks serve.
+        what = "completed" if job or (completed and not serving) else "updated" if has_old else "running"
+        count = f"{done}/{wanted} {what}"
         moving = Phase.RESTARTING if self._last_failed else Phase.STARTING
         if len(serving) <= wanted <= done and not has_old:
             stable_s = STABLE_AFTER_FAILURE_S if self._last_failed else STABLE_S

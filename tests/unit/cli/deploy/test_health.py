@@ -71,6 +71,14 @@ def test_a_rollback_is_a_failure_although_the_old_task_runs() -> None:
     assert phases == [Phase.RESTARTING, Phase.FAILED]
 
 
+def test_an_update_counts_the_updated_tasks_while_old_ones_serve() -> None:
+    old, new = task("web", "running"), task("web", "starting", 1)
+    health, during = ProjectHealth(["web"], snapshot(old), START), snapshot(old, new)
+    during.up_to_date.remove(old["ID"])
+    health.observe(during, at(1))
+    assert health.statuses["web"].text == "0/1 updated, starting"
+
+
 def test_a_task_must_run_for_longer_after_a_crash() -> None:
     health, tasks = ProjectHealth(["web"], snapshot(), START), (task("web", "failed"), task("web", "running", 1))
     assert [phase(health, seconds, *tasks) for seconds in (1, 7, 16)] == [*[Phase.RESTARTING] * 2, Phase.UP]
