@@ -204,15 +204,16 @@ class _ServiceHealth:
         ages_s = [(now - self._running_since.setdefault(task["ID"], now)).total_seconds() for task in serving]
         update = _update_of(service)
         is_updating = update.get("State") in ("updating", "rollback_started")
-        has_old = any(
-            is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
+        old = [
+            task
             for task in snapshot.tasks_of(service)
-        )
+            if is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
+        ]
         # "0/3 running" would read as an outage while the old tasks serve.
-        what = "completed" if job or (completed and not serving) else "updated" if has_old else "running"
-        count = f"{done}/{wanted} {what}"
+        what = "replaced" if any(map(is_running, old)) else "running"
+        count = f"{done}/{wanted} {'completed' if job or (completed and not serving) else what}"
         moving = Phase.RESTARTING if self._last_failed else Phase.STARTING
-        if len(serving) <= wanted <= done and not has_old:
+        if len(serving) <= wanted <= done and not old:
             stable_s = STABLE_AFTER_FAILURE_S if self._last_failed else STABLE_S
             if is_updating or any(age_s < stable_s for age_s in ages_s):
                 return Status(moving, f"{count}, verifying")

@@ -3,6 +3,8 @@
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pytest
+
 from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
@@ -71,12 +73,13 @@ def test_a_rollback_is_a_failure_although_the_old_task_runs() -> None:
     assert phases == [Phase.RESTARTING, Phase.FAILED]
 
 
-def test_an_update_counts_the_updated_tasks_while_old_ones_serve() -> None:
-    old, new = task("web", "running"), task("web", "starting", 1)
+@pytest.mark.parametrize(("old_state", "count"), [("running", "0/1 replaced"), ("pending", "0/1 running")])
+def test_an_update_shows_an_outage_only_if_no_old_task_serves(old_state: str, count: str) -> None:
+    old, new = task("web", old_state), task("web", "starting", 1)
     health, during = ProjectHealth(["web"], snapshot(old), START), snapshot(old, new)
     during.up_to_date.remove(old["ID"])
     health.observe(during, at(1))
-    assert health.statuses["web"].text == "0/1 updated, starting"
+    assert health.statuses["web"].text == f"{count}, starting"
 
 
 def test_a_task_must_run_for_longer_after_a_crash() -> None:
