@@ -6,12 +6,14 @@ from contextlib import suppress
 from functools import cache
 from itertools import product
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from fuzz.target import Target, scratch
 from pyswarm.common.backups import swarm_file as backup_file
 from pyswarm.common.errors import NewerRelease
+from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.manager.consensus.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
@@ -29,32 +31,46 @@ def golden(*names: str) -> list[bytes]:
 
 
 @cache
-def newer_objects() -> list[fmt.Stored]:
-    """The golden objects of format 3 and later."""
-    found = []
-    names = sorted(path.name for path in GOLDEN.glob("*_v[3-9].hex"))
-    for data, kind in product(golden(*names), fmt.KINDS):
+def objects() -> list[fmt.Stored]:
+    """The whole objects in the golden files, and an operation, which has no file."""
+    spec = OperationSpec(kind="backup", name="h1/data", labels={"a": "b"}, volumes=("v",), is_for_deployment=True)
+    found: list[fmt.Stored] = [Operation(id="o", spec=spec, data=b"\x80", stops=("v",), warnings=("w",))]
+    for data, kind in product(golden(*sorted(path.name for path in GOLDEN.glob("*.hex"))), fmt.KINDS):
         # The files do not name their kinds. Another kind refuses an object, or drops some of its fields.
         with suppress(msgspec.DecodeError):
             stored = fmt.decode_object(kind, msgspec.Raw(data))
-            if msgspec.msgpack.decode(data).keys() <= msgspec.msgpack.decode(fmt.encode_object(stored)).keys():
+            if _has_fields_of(msgspec.msgpack.decode(fmt.encode_object(stored)), msgspec.msgpack.decode(data)):
                 found.append(stored)
+    assert {fmt.kind_of(stored) for stored in found} == fmt.KINDS.keys()
     return found
+
+
+def _has_fields_of(value: Any, original: Any) -> bool:
+    if not isinstance(original, dict):
+        return True
+    return all(key in value and _has_fields_of(value[key], each) for key, each in original.items())
 
 
 def entries() -> list[bytes]:
-    """Entries of the first two formats, and one that creates each newer object."""
-    found = golden("entry_v1.hex", "entry_v1b.hex", "entry_v2.hex", "entry_files_v1.hex")
-    for stored in newer_objects():
-        change = fmt.ObjectChange("create", fmt.kind_of(stored), stored.id, obj=fmt.encode_object(stored))
-        found.append(fmt.encode_entry([fmt.encode_record(fmt.TransactionRecord("r", (change,)))], fmt.SCHEMA))
-    return found
+    """The golden entries, and one that creates each object."""
+    changes = (
+        fmt.ObjectChange("create", fmt.kind_of(one), one.id, obj=fmt.encode_object(one)) for one in objects()
+    )
+    encoded = (fmt.encode_record(fmt.TransactionRecord("r", (change,))) for change in changes)
+    written = golden(*sorted(path.name for path in GOLDEN.glob("entry_*.hex")))
+    return _in_halves(written, [fmt.encode_entry([record], fmt.SCHEMA) for record in encoded])
 
 
 def states() -> list[bytes]:
-    """A snapshot of the first format, and one with each newer object."""
-    tables = ({fmt.kind_of(stored): {stored.id: stored}} for stored in newer_objects())
-    return golden("snapshot_v1.hex") + [b"".join(fmt.snapshot_pieces(1, each, (), fmt.SCHEMA)) for each in tables]
+    """The golden snapshot, and one with each object."""
+    tables = ({fmt.kind_of(stored): {stored.id: stored}} for stored in objects())
+    made = [b"".join(fmt.snapshot_pieces(1, each, (), fmt.SCHEMA)) for each in tables]
+    return _in_halves(golden("snapshot_v1.hex"), made)
+
+
+def _in_halves(few: list[bytes], many: list[bytes]) -> list[bytes]:
+    """All seeds are chosen equally often, and only the few have objects that refer to each other."""
+    return few * (len(many) // len(few)) + many
 
 
 @cache
