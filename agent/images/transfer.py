@@ -248,9 +248,9 @@ class SwarmImages:
                 await call.done_writing()
                 await call.read()
             except grpc.aio.AioRpcError as exc:
-                log.info("cannot fetch an image from the swarm", image=order.name, reason=str(error_from_rpc(exc)))
+                log.info("cannot send an image to a manager", image=order.name, reason=str(error_from_rpc(exc)))
             except asyncio.InvalidStateError:
-                log.info("cannot fetch an image from the swarm", image=order.name, reason="the call has ended")
+                log.info("cannot send an image to a manager", image=order.name, reason="the call has ended")
             finally:
                 call.cancel()
 
