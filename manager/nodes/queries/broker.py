@@ -21,7 +21,7 @@ from pyswarm.common.runtime.quotas import NODE_QUERIES, Quota
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.text import one_line
-from pyswarm.common.types import NodeState
+from pyswarm.common.types import Node, NodeState
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.nodes.queries.nodestreams import NodeStreams
@@ -36,6 +36,8 @@ QUERY_TIMEOUT_S = 5.0
 RETURN_S = 2.0
 #: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
 FOLLOW_S = 4.0
+#: For how long a node without a stream may be restarting, unless it is called down before.
+RESTART_S = 60.0
 #: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
 _POLL_INTERVAL_S = 0.1
 _MAX_ERROR_CHARS = 300
@@ -107,11 +109,14 @@ class QueryBroker:
         self._stream_numbers = itertools.count()
         #: Until when each node is expected to open a stream.
         self._expected_s: dict[str, float] = {}
+        #: When each node's last stream ended, or this manager began to lead.
+        self._left_at_s: dict[str, float] = {}
 
     async def run(self) -> None:
         """Lets nodes listen and answer, until cancelled."""
         expected = (node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF)
         self._expected_s = dict.fromkeys((node.id for node in expected), self._clock.monotonic() + FOLLOW_S)
+        self._left_at_s = dict.fromkeys(self._expected_s, self._clock.monotonic())
         try:
             with self._streams.leading():
                 await asyncio.Event().wait()
@@ -125,6 +130,19 @@ class QueryBroker:
     def listening(self) -> list[str]:
         """The ids of the nodes that can be asked now; none while another manager leads."""
         return self._streams.node_ids()
+
+    def awaited(self, asked: Set[str]) -> list[Node]:
+        """The nodes that are not down, and may answer later: those that are suspect, and for ``RESTART_S`` those
+        that do not listen, or did not when the ``asked`` ones did."""
+        present, now_s = asked & set(self.listening()), self._clock.monotonic()
+
+        def is_awaited(node: Node) -> bool:
+            is_recent = now_s - self._left_at_s.get(node.id, -math.inf) < RESTART_S
+            return node.status.is_suspect or (node.id not in present and is_recent)
+
+        return [
+            node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF and is_awaited(node)
+        ]
 
     async def more_listen(self, known: Set[str]) -> bool:
         """Waits until a node listens that is not among ``known``. Returns False once none is expected to."""
@@ -223,7 +241,8 @@ class QueryBroker:
                 async for query in queries:
                     yield query
         finally:
-            self._expected_s[node_id] = self._clock.monotonic() + RETURN_S
+            self._left_at_s[node_id] = now_s = self._clock.monotonic()
+            self._expected_s[node_id] = now_s + RETURN_S
 
     def _due(self, node_id: str, stream: _Stream) -> Iterator[pb.NodeQuery]:
         for pending in list(self._waiting.get(node_id, {}).values()):

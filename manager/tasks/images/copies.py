@@ -161,7 +161,8 @@ class ImageCopies:
         """The nodes with an image of that name, those to take it from first at the beginning. Workers are only
         asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
         another one was built, all are asked for it by its key. If none has it, the search waits for nodes that
-        it would ask and that are between two sessions. Raises NotFound if all copies are incomplete."""
+        it would ask and that are between two sessions. Raises Unavailable while such a node may still
+        answer, and NotFound if all copies are incomplete."""
         search = _Search(self._store, self._queries, name)
         while True:
             managers, workers = search.listening()
@@ -173,6 +174,11 @@ class ImageCopies:
             found = any(key in ("", copy.key) for copy in copies)
             if found or not await search.more_listen(managers_only=not key):
                 break
+        # Otherwise a task would fail, or run another build, because the host with its image restarts.
+        if not found and (hosts := search.awaited(managers_only=not key)):
+            raise Unavailable(
+                f"the image {name} may be on {', '.join(hosts)}, which cannot be asked now; try again"
+            )
         if not copies and (problem := search.incomplete()):
             raise NotFound(problem)
         return in_order(copies, managers)
@@ -212,6 +218,12 @@ class _Search:
         nodes = self._store.view.nodes.values()
         left_out = {node.id for node in nodes if node.manager_status is None} if managers_only else set()
         return await self._queries.more_listen(self._listeners | left_out)
+
+    def awaited(self, *, managers_only: bool) -> list[str]:
+        """The names of the nodes that could not be asked since ``listening``, and may answer later."""
+        nodes = self._queries.awaited(self._listeners)
+        wanted = (node for node in nodes if node.manager_status is not None or not managers_only)
+        return sorted(node.description.hostname or node.id for node in wanted)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
         """What these nodes have. Those that do not answer, or have an older release, count as having nothing."""

@@ -13,7 +13,7 @@ from support.managers import eventually, running_cluster
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.agent.images.transfer import SwarmImages
-from pyswarm.common.errors import FailedPrecondition, NotLeader
+from pyswarm.common.errors import FailedPrecondition, NotLeader, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.manager.nodes.queries import broker
@@ -146,6 +146,34 @@ async def test_a_node_that_stays_away_is_given_up(tmp_path: Path, monkeypatch: p
         await eventually(lambda: len(listening()) == 2, "the node listens no more")
         service, _ = await hosts.service()
         assert service.spec.pyswarm.image_key == ""
+
+
+@pytest.mark.parametrize("end", ["back", "down", "overdue"])
+async def test_a_task_waits_while_the_only_host_with_its_build_restarts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    monkeypatch.setattr(broker, "RETURN_S", 0.0)
+    async with running(tmp_path) as hosts:
+        key, store = hosts["w1"].store.add(APP, BASE), hosts.cluster.store
+        service, _ = await hosts.service()
+        other, listening = hosts["w2"].store.add(APP, OTHER), hosts.cluster.managers[0].queries.listening
+        hosts["w1"].disconnect()
+        await eventually(lambda: len(listening()) == 2, "the node listens no more")
+        with pytest.raises(Unavailable, match="may be on w1, which cannot be asked now"):
+            await hosts["w2"].bring(service)
+        if end == "back":
+            hosts.reconnect("w1")
+            await eventually(lambda: len(listening()) == 3, "the node listens again")
+            assert await hosts["w2"].bring(service) == "w1"
+            assert hosts["w2"].store.key(APP) == key != other
+            return
+        if end == "down":
+            node = store.view.nodes.find(hosts["w1"].identity.node_id)
+            await store.update(lambda tx: tx.update(replace(node, status=NodeStatus(state=NodeState.DOWN))))
+        else:
+            monkeypatch.setattr(broker, "RESTART_S", 0.0)
+        with pytest.raises(NoSuchImage, match="has changed on w2"):
+            await hosts["w2"].bring(service)
 
 
 async def test_nodes_are_asked_once_however_many_others_come_back(
