@@ -53,7 +53,8 @@ class Tally:
                 times = activity.step()
             except (Exception, pytest.fail.Exception) as exc:  # noqa: BLE001
                 self.failed[activity.name] += 1
-                reason = (str(exc).strip() or repr(exc)).splitlines()[-1]
+                lines = (str(exc).strip() or repr(exc)).splitlines()
+                reason = next((line for line in lines if line.startswith("Error")), lines[-1])
                 print(f"{time.strftime('%T')} {activity.name}: {reason}", flush=True)
             else:
                 self.done[activity.name] += 1 if times is None else times
