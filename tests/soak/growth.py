@@ -43,6 +43,7 @@ RULES = (
     Rule("volumes/backups, MiB", noise=8),  # the shop's orders
     Rule("volumes/backups files", noise=20),  # restic merges small packs when there are ten
     Rule("*manager memory, MiB", noise=8),  # events, the audit trail and the latest results still fill
+    Rule("pyswarmd memory, MiB", noise=8),  # transfers take 10 MiB until the next collection, minutes later
     Rule("dockerd memory, MiB", noise=30),
     Rule("* memory, MiB", noise=4),
     Rule("* threads", noise=4),
