@@ -109,6 +109,16 @@ class LenientScanner(Reader, Scanner):
                 self._take(_BLANKS)
         return (breaks[1:] or [" "]) if breaks[0] == "\n" else breaks
 
+    def scan_flow_scalar(self, style: str) -> Any:
+        """Quoted text. JSON escapes a character above U+FFFF, such as an emoji, as a surrogate pair."""
+        try:
+            token: Any = super().scan_flow_scalar(style)
+            token.value = token.value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
+            token.value.encode(errors="surrogateescape")
+        except (ValueError, OverflowError) as exc:
+            raise self._error("an escape sequence stands for no character; write a backslash as \\\\") from exc
+        return token
+
     def scan_anchor(self, TokenClass: Any) -> Any:
         """An anchor or alias, whose name may have dots and the like."""
         start = self.get_mark()

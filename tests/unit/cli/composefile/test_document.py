@@ -159,3 +159,14 @@ def test_invalid_yaml_is_refused_in_one_line(text: str, message: str) -> None:
 def test_other_encodings_are_refused() -> None:
     with pytest.raises(CliError, match=r"^f.yml:2: this is not YAML: the text is not encoded in UTF-8$"):
         documents(b"a: 1\nb: \xff\n", "f.yml")
+
+
+def test_an_emoji_in_a_json_file_is_one_character() -> None:
+    (top,) = documents(rb'{"\ud83d\ude00": "\ufeffa\ud83d\ude00"}', "f.json")
+    assert plain(top) == {"\U0001f600": "\ufeffa\U0001f600"}
+
+
+@pytest.mark.parametrize("escape", [rb"\ud83d", rb"\ude00\ud83d", rb"\U00110000", rb"\Uffffffff"])
+def test_an_escape_that_is_no_character_is_refused_with_its_line(escape: bytes) -> None:
+    with pytest.raises(CliError, match=r"^f\.yml:2: this is not YAML: an escape sequence stands for no character"):
+        documents(b'a: 1\nb: "%s"\n' % escape, "f.yml")
