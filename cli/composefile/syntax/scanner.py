@@ -113,8 +113,7 @@ class LenientScanner(Reader, Scanner):
         """Quoted text. JSON escapes a character above U+FFFF, such as an emoji, as a surrogate pair."""
         try:
             token: Any = super().scan_flow_scalar(style)
-            token.value = token.value.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
-            token.value.encode(errors="surrogateescape")
+            token.value = token.value.encode("utf-16", "surrogatepass").decode("utf-16")
         except (ValueError, OverflowError) as exc:
             raise self._error("an escape sequence stands for no character; write a backslash as \\\\") from exc
         return token

@@ -166,7 +166,7 @@ def test_an_emoji_in_a_json_file_is_one_character() -> None:
     assert plain(top) == {"\U0001f600": "\ufeffa\U0001f600"}
 
 
-@pytest.mark.parametrize("escape", [rb"\ud83d", rb"\ude00\ud83d", rb"\U00110000", rb"\Uffffffff"])
+@pytest.mark.parametrize("escape", [rb"\ud83d", rb"\udca9", rb"\ude00\ud83d", rb"\U00110000", rb"\Uffffffff"])
 def test_an_escape_that_is_no_character_is_refused_with_its_line(escape: bytes) -> None:
     with pytest.raises(CliError, match=r"^f\.yml:2: this is not YAML: an escape sequence stands for no character"):
         documents(b'a: 1\nb: "%s"\n' % escape, "f.yml")
