@@ -36,7 +36,7 @@ QUERY_TIMEOUT_S = 5.0
 RETURN_S = 2.0
 #: The same after an election: nodes take seconds to notice that the former leader has fallen silent.
 FOLLOW_S = 4.0
-#: For how long a node without a stream may be restarting, unless it is called down before.
+#: For how long after the end of a stream its node may be restarting, unless it is called down before.
 RESTART_S = 60.0
 #: After an election hundreds of nodes come back, so callers learn of them in batches and not one by one.
 _POLL_INTERVAL_S = 0.1
@@ -131,17 +131,14 @@ class QueryBroker:
         """The ids of the nodes that can be asked now; none while another manager leads."""
         return self._streams.node_ids()
 
-    def awaited(self, asked: Set[str]) -> list[Node]:
-        """The nodes that are not down, and may answer later: those that are suspect, and for ``RESTART_S`` those
-        that do not listen, or did not when the ``asked`` ones did."""
-        present, now_s = asked & set(self.listening()), self._clock.monotonic()
-
-        def is_awaited(node: Node) -> bool:
-            is_recent = now_s - self._left_at_s.get(node.id, -math.inf) < RESTART_S
-            return node.status.is_suspect or (node.id not in present and is_recent)
-
+    def awaited(self, answered: Set[str]) -> list[Node]:
+        """The other nodes that may answer later: suspect ones, and those that may be restarting."""
+        now_s = self._clock.monotonic()
         return [
-            node for node in self._store.view.nodes.values() if node.status.state in _HEARD_OF and is_awaited(node)
+            node
+            for node in self._store.view.nodes.values()
+            if node.id not in answered and node.status.state in _HEARD_OF
+            if node.status.is_suspect or now_s - self._left_at_s.get(node.id, -math.inf) < RESTART_S
         ]
 
     async def more_listen(self, known: Set[str]) -> bool:

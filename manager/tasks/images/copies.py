@@ -175,7 +175,7 @@ class ImageCopies:
             if found or not await search.more_listen(managers_only=not key):
                 break
         # Otherwise a task would fail, or run another build, because the host with its image restarts.
-        if not found and (hosts := search.awaited(managers_only=not key)):
+        if not found and (hosts := search.awaited(key)):
             raise Unavailable(
                 f"the image {name} may be on {', '.join(hosts)}, which cannot be asked now; try again"
             )
@@ -219,10 +219,10 @@ class _Search:
         left_out = {node.id for node in nodes if node.manager_status is None} if managers_only else set()
         return await self._queries.more_listen(self._listeners | left_out)
 
-    def awaited(self, *, managers_only: bool) -> list[str]:
-        """The names of the nodes that could not be asked since ``listening``, and may answer later."""
-        nodes = self._queries.awaited(self._listeners)
-        wanted = (node for node in nodes if node.manager_status is not None or not managers_only)
+    def awaited(self, key: str) -> list[str]:
+        """The names of the nodes that have not answered, and still may. Without a ``key``, only managers count."""
+        nodes = self._queries.awaited(self._answers[key].keys())
+        wanted = (node for node in nodes if node.manager_status is not None or key)
         return sorted(node.description.hostname or node.id for node in wanted)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
