@@ -141,6 +141,7 @@ class ImageCopies:
             if is_decided(copies, managers, typed_at) or not await search.more_listen():
                 break
         problem = "" if copies else search.incomplete()
+        managers += [node.id for node in self._queries.awaited(set(managers)) if node.id == typed_at]
         if typed_at in managers and not search.has_answered(typed_at):
             # A new build is mostly there, and an engine is slow while it builds. So it gets the full timeout.
             again = _Search(self._store, self._queries, name)

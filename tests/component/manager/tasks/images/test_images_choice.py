@@ -176,6 +176,24 @@ async def test_a_task_waits_while_the_only_host_with_its_build_restarts(
             await hosts["w2"].bring(service)
 
 
+async def test_the_build_on_the_users_manager_counts_while_its_agent_restarts(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, workers=0, managers=2) as hosts:
+        hosts["m1"].store.add(APP, BASE)
+        key, queries = hosts["m2"].store.add(APP, TOP), hosts.cluster.managers[0].queries
+        await interrupt(hosts, "m2", monkeypatch)
+        queries._expected_s.clear()
+        copies = ImageCopies(hosts.cluster.store, queries)
+        searching = asyncio.ensure_future(copies.everywhere(APP, hosts["m2"].identity.node_id))
+        await eventually(
+            lambda: searching.done() or hosts["m2"].identity.node_id in queries._waiting, "m2 is asked"
+        )
+        hosts.reconnect("m2")
+        found, problem = await searching
+        assert (found[0].key, problem) == (key, "")
+
+
 async def test_nodes_are_asked_once_however_many_others_come_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
