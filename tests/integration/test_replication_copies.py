@@ -16,7 +16,7 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.copies import Copies
 from pyswarm.agent.volumes.replication.records import Records
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.volumes.settings import BTRFS, MIB, MIN_SIZE_BYTES
@@ -86,9 +86,11 @@ async def test_cut_and_flipped_streams_leave_the_last_copy(pair: Pair) -> None:
     await pair.receive("one", await pair.stream("one"), is_incremental=False)
     whole = await pair.stream("two", "one")
     flipped = whole[:-40] + bytes([whole[-40] ^ 1]) + whole[-39:]
-    for data in (b"", whole[: len(whole) // 2], whole[: -len(btrfs.END_COMMAND)], flipped):
-        with pytest.raises(PyswarmError):
+    for data in (b"", whole[: len(whole) // 2], whole[: -len(btrfs.END_COMMAND)]):
+        with pytest.raises(Unavailable, match="the stream of the volume ended early"):
             await pair.receive("two", data, is_incremental=True)
+    with pytest.raises(FailedPrecondition, match=r"^btrfs receive: crc32 mismatch in command$"):
+        await pair.receive("two", flipped, is_incremental=True)
     assert await pair.promoted_version() == "one"
 
 

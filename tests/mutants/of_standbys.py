@@ -12,7 +12,7 @@ _FAILOVER = "component/manager/volume_data/test_synchronous_failover.py"
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "short-stream-accepted",
-        "a stream that ends between two commands does not replace the last copy",
+        "a stream that ends early is not taken for a fault of the copy",
         "receive",
         "    if end != END_COMMAND:",
         "    if False:",

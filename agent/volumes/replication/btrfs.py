@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.system.programs import (
+    MAX_ERROR_CHARS,
     PIECE_BYTES,
     Confinement,
     ProgramFailed,
@@ -19,7 +20,7 @@ from pyswarm.common.system.programs import (
     run_program,
     started,
 )
-from pyswarm.common.text import excerpt
+from pyswarm.common.text import excerpt, one_line
 
 #: The last command of every stream: no payload, type 21, and its checksum.
 END_COMMAND = bytes.fromhex("00000000 1500 506cc99d")
@@ -54,11 +55,12 @@ async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> N
                 end = (end + data[-len(END_COMMAND) :])[-len(END_COMMAND) :]
                 if not await receiver.write(data):
                     break
+            else:
+                # Unlike the errors of btrfs, this one is no fault of the copy.
+                if end != END_COMMAND:
+                    raise Unavailable("the stream of the volume ended early")
     except ProgramFailed as exc:
         raise _explained(exc) from exc
-    # btrfs takes a stream that ends between two commands for a whole one.
-    if end != END_COMMAND:
-        raise Unavailable("the stream of the volume ended early")
     if not is_subvolume(directory / name):
         raise FailedPrecondition("the stream does not contain the volume's snapshot")
 
@@ -70,7 +72,9 @@ def _explained(error: ProgramFailed) -> Exception:
         return FailedPrecondition("the copy has no room for the changes: grow the volume")
     if "ERROR: mknod " in error.stderr:
         return FailedPrecondition("the volume has a device file, which cannot be copied: remove it")
-    return FailedPrecondition(f"btrfs receive: {str(error).removeprefix('ERROR: ')}")
+    # Its first line only announces the chroot.
+    reason = error.stderr.partition("ERROR: ")[2].partition("\n")[0] or f"exit code {error.exit_code}"
+    return FailedPrecondition(f"btrfs receive: {one_line(reason, MAX_ERROR_CHARS)}")
 
 
 def is_subvolume(path: Path) -> bool:
