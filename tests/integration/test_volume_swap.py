@@ -119,5 +119,5 @@ async def test_data_that_is_to_be_brought_back_is_never_discarded(host: Host) ->
     await host.do("discard")
     assert await host.rows() == {"data": "new", "kept": "old"}
     for _ in range(2):
-        await host.do("swap")
+        assert (await host.do("swap")).error == ""
     assert await host.rows() == {"data": "old", "kept": "new"}

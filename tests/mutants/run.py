@@ -11,6 +11,7 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import time
 from pathlib import Path
@@ -23,6 +24,8 @@ from safeguard import Mutant
 TIME_LIMIT_S = 180
 #: For the tests of all mutants in one run.
 TIME_LIMIT_OF_ALL_S = 1200
+#: For that run, as in `make test`.
+_WORKERS = 4
 #: The exit code of `timeout`.
 TIMED_OUT = 124
 
@@ -51,7 +54,20 @@ def copy_of_the_package(folder: Path, mutant: Mutant | None) -> Path:
             (package / name).symlink_to(ROOT / name)
     for file, source in changed.items():
         (package / file).write_text(source)
+    _add_environment(folder)
     return folder
+
+
+def _add_environment(folder: Path) -> None:
+    """A virtual environment that prefers the folder, for child processes: ``python -I`` ignores PYTHONPATH."""
+    (folder / "bin").mkdir()
+    for program in Path(sys.executable).parent.iterdir():
+        (folder / "bin" / program.name).symlink_to(program)
+    shutil.copy(Path(sys.prefix) / "pyvenv.cfg", folder)
+    installed = sysconfig.get_path("purelib")
+    packages = folder / Path(installed).relative_to(sys.prefix)
+    packages.mkdir(parents=True)
+    (packages / "mutant.pth").write_text(f"{folder}\nimport site; site.addsitedir({installed!r})\n")
 
 
 def mutated(mutant: Mutant) -> dict[str, str]:
@@ -64,8 +80,9 @@ def mutated(mutant: Mutant) -> dict[str, str]:
     return changed
 
 
-def _run(argv: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
-    """(did it pass, its output)."""
+def _run(arguments: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
+    """Runs Python on the package in ``path``: (did it pass, its output)."""
+    argv = [str(path / "bin" / "python"), *arguments]
     env = {**os.environ, "PYTHONPATH": str(path), "PYTHONDONTWRITEBYTECODE": "1", "PYTHONHASHSEED": "0"}
     # Interrupted before it is killed, so that a test can take its lab down.
     limited = ["timeout", "--foreground", "--signal=INT", "--kill-after=60", str(limit_s), *argv]
@@ -75,10 +92,13 @@ def _run(argv: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
     return done.returncode == 0, done.stdout + done.stderr
 
 
-def run_tests(tests: tuple[str, ...], path: Path, limit_s: float = TIME_LIMIT_S) -> tuple[bool, str]:
+def run_tests(
+    tests: tuple[str, ...], path: Path, limit_s: float = TIME_LIMIT_S, workers: int = 0
+) -> tuple[bool, str]:
     """Runs these tests on the package in ``path``; the text names the first one that failed."""
     options = ["-q", "-x", "-p", "no:cacheprovider", "--timeout", "60", f"--basetemp={path / 'tests'}"]
-    passed, output = _run([sys.executable, "-m", "pytest", *options, *map(find_test, tests)], path, limit_s)
+    options += ["-n", str(workers), "--dist", "loadgroup"] if workers else []
+    passed, output = _run(["-m", "pytest", *options, *map(find_test, tests)], path, limit_s)
     failed = [line.split()[1] for line in output.splitlines() if line.startswith(("FAILED ", "ERROR "))]
     if not failed and not passed:
         # No test failed: a mistake in the list or a test that hangs says nothing about the safeguard.
@@ -88,7 +108,7 @@ def run_tests(tests: tuple[str, ...], path: Path, limit_s: float = TIME_LIMIT_S)
 
 def run_simulation(seeds: int, path: Path) -> tuple[bool, str]:
     """Runs the simulation on the package in ``path``."""
-    argv = [sys.executable, "tests/sim/run.py", "--seeds", str(seeds), "--jobs", "1", "--stop", "--quiet"]
+    argv = ["tests/sim/run.py", "--seeds", str(seeds), "--jobs", "1", "--stop", "--quiet"]
     passed, output = _run(argv, path, TIME_LIMIT_S)
     failed = [line for line in output.splitlines() if line.startswith("seed ")]
     return passed, failed[0] if failed else output.strip()[-200:]
@@ -112,7 +132,7 @@ def without_any(mutants: list[Mutant], seeds: int) -> str:
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), None)
         tests = tuple(sorted({test for mutant in mutants for test in mutant.tests}))
-        passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S)
+        passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(_WORKERS, len(tests) - 1))
         if passed and seeds:
             passed, text = run_simulation(seeds, path)
     return "" if passed else text
