@@ -6,7 +6,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from pyswarm.common.docker.image import is_image_reference, with_tag
-from pyswarm.common.errors import InvalidArgument, NotFound
+from pyswarm.common.errors import InvalidArgument, NotFound, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
@@ -105,6 +105,8 @@ class ImageControl:
         copies, problem = await self._copies.everywhere(name, context.entry_node_id)
         if not copies:
             raise NotFound(problem or f"No such image: {name}")
+        if problem:
+            raise Unavailable(problem)  # another host's image may be an older build
         push = await self._progress(ImagePush(key=copies[0].key, push_id=new_id()), name, request.node)
         said = difference(name, copies)
         return _pushed(
