@@ -27,6 +27,7 @@ from pyswarm.manager.resources.volume_records.copies import is_lost, remedies
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import conversion, growth, standby_change
+from pyswarm.manager.volume_data.operations.preemption import preempt
 from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.refusals import check_volume
@@ -83,6 +84,9 @@ class VolumeUpdates:
                     f"volume {volume.spec.name} cannot get a size, as {hostname_of(view, volume)} is gone or no "
                     f"longer has it: {remedies(view, volume)}"
                 )
+        if settings.is_synchronous != volume.settings.is_synchronous:
+            # The tasks are stopped for the switch, and the volume cannot be unmounted while a backup reads it.
+            await preempt(self._store, self._clock, volume.id)
 
         def build(tx: Transaction) -> VolumeUpdated:
             if (running := running_on(tx.view, volume.id)) is not None and running.spec.kind == CONVERSION:
