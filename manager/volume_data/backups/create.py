@@ -155,7 +155,10 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
 
 
 def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation:
-    return steps.begin(tx, _spec_of(volumes, data), data, _PREPARING)
+    # That is the default schedule, and the one more backup of a volume without any, as after a move.
+    is_unasked = data.is_scheduled and not all(map(defaults.has_own_interval, volumes))
+    is_preemptible = is_unasked and tx.can_store(features.DEFAULT_BACKUPS)
+    return steps.begin(tx, replace(_spec_of(volumes, data), is_preemptible=is_preemptible), data, _PREPARING)
 
 
 def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
@@ -166,7 +169,6 @@ def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
         # Users who are limited to a stack must not learn of the volumes of another.
         labels=data.spec.labels if all(each.spec.labels == data.spec.labels for each in members) else {},
         volumes=tuple(volume.id for volume in volumes),
-        is_preemptible=any(each.survey is not None for each in members),
     )
 
 
@@ -181,7 +183,8 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     def access(member: _Data) -> RepositoryGrant:
         return grant(view, member.repository, data.node_id, RepositoryAccess.APPEND, op.id)
 
-    max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if op.spec.is_preemptible else data.max_pause_s
+    is_default = op.spec.is_for_deployment or any(each.survey is not None for each in data.members)
+    max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if is_default else data.max_pause_s
     stored = filter(None, (view.volumes.get(each.volume_id) for each in data.members))
     mount_points = {volume.spec.name: volume.mount_point for volume in stored if volume.mount_point}
     if data.member_survey is None:

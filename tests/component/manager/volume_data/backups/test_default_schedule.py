@@ -10,6 +10,7 @@ from support.job_hosts import JobCluster, running
 from support.managers import eventually
 
 from pyswarm.agent.volumes.jobs import Job
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import BackupOrder, BackupResult, Snapshot, Survey
@@ -39,11 +40,17 @@ def stored(swarm: JobCluster) -> Volume:
     return volume
 
 
-async def begin(swarm: JobCluster, survey: Survey | None) -> Operation:
-    max_pause_s = defaults.max_pause_s(stored(swarm))
+async def begin(swarm: JobCluster, survey: Survey | None, *, is_scheduled: bool = True) -> Operation:
+    volume = stored(swarm)
+    max_pause_s = defaults.max_pause_s(volume)
     return await swarm.store.update(
-        lambda tx: create.begin(tx, stored(swarm), max_pause_s=max_pause_s, survey=survey)
+        lambda tx: create.begin(tx, volume, max_pause_s=max_pause_s, is_scheduled=is_scheduled, survey=survey)
     )
+
+
+async def endless(_job: Job[bytes]) -> bytes:
+    await asyncio.Event().wait()
+    return b""
 
 
 async def test_a_busy_volume_is_paused_in_vain_only_once_for_each_limit(swarm: JobCluster) -> None:
@@ -59,21 +66,29 @@ async def test_a_busy_volume_is_paused_in_vain_only_once_for_each_limit(swarm: J
     assert (pauses, stored(swarm).unprotected) == ([4.75, 29.75, 0], Obstacle.BUSY)
 
 
-async def test_a_default_backup_is_in_nobodys_way(swarm: JobCluster) -> None:
-    async def endless(_job: Job[bytes]) -> bytes:
-        await asyncio.Event().wait()
-        return b""
-
+@pytest.mark.parametrize("survey", [Survey(), None], ids=["default schedule", "one more backup"])
+async def test_a_backup_that_nobody_has_asked_for_is_in_nobodys_way(
+    swarm: JobCluster, survey: Survey | None
+) -> None:
     swarm.hosts[0].on_job("backup.create", endless)
-    first = await begin(swarm, Survey())
+    first = await begin(swarm, survey)
     await preempt(swarm.store, SystemClock(), stored(swarm).id)
     assert swarm.store.view.operations.find(first.id).state is OperationState.CANCELLED
 
-    second = await begin(swarm, Survey())
-    manual = await begin(swarm, None)
+    second = await begin(swarm, survey)
+    manual = await begin(swarm, None, is_scheduled=False)
     assert (await swarm.ended(second)).state is OperationState.CANCELLED
     await preempt(swarm.store, SystemClock(), stored(swarm).id)
     assert swarm.store.view.operations.find(manual.id).state is OperationState.RUNNING
+
+
+async def test_a_backup_of_a_volumes_own_schedule_is_not_preempted(swarm: JobCluster) -> None:
+    swarm.hosts[0].on_job("backup.create", endless)
+    daily = replace(stored(swarm).settings, backup_every_s=defaults.DAY_S)
+    await swarm.store.update(lambda tx: tx.update(replace(stored(swarm), settings=daily)))
+    await begin(swarm, None)
+    with pytest.raises(FailedPrecondition, match="the backup of h1/data is in progress"):
+        await begin(swarm, None, is_scheduled=False)
 
 
 async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: JobCluster) -> None:
