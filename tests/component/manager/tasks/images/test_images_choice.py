@@ -194,6 +194,19 @@ async def test_the_build_on_the_users_manager_counts_while_its_agent_restarts(
         assert (found[0].key, problem) == (key, "")
 
 
+async def test_no_other_hosts_build_is_pushed_while_the_users_manager_is_silent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path, workers=1) as hosts:
+        hosts["w1"].store.add(APP, BASE)
+        queries = hosts.cluster.managers[0].queries
+        await interrupt(hosts, "m1", monkeypatch)
+        queries._expected_s.clear()
+        monkeypatch.setattr(queries, "_timeout_s", 1.0)
+        with pytest.raises(Unavailable, match="did not say whether it has a new image"):
+            await hosts.cluster.client().push_image(APP)
+
+
 async def test_nodes_are_asked_once_however_many_others_come_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

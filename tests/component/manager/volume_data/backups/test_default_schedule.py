@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from unittest import mock
 
 import msgspec
 import pytest
@@ -15,7 +16,8 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.backup import BackupOrder, BackupResult, Snapshot, Survey
 from pyswarm.common.types.operation import Operation, OperationState
-from pyswarm.common.types.volume import Obstacle
+from pyswarm.common.types.volume import Obstacle, VolumeSettings
+from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import create, defaults, records
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
@@ -89,6 +91,16 @@ async def test_a_backup_of_a_volumes_own_schedule_is_not_preempted(swarm: JobClu
     await begin(swarm, None)
     with pytest.raises(FailedPrecondition, match="the backup of h1/data is in progress"):
         await begin(swarm, None, is_scheduled=False)
+
+
+async def test_no_default_backup_keeps_a_volume_mounted_while_it_leaves_drbd(swarm: JobCluster) -> None:
+    swarm.hosts[0].on_job("backup.create", endless)
+    synchronous = VolumeSettings(size_bytes=2**30, standby=1, is_synchronous=True)
+    await swarm.store.update(lambda tx: tx.update(replace(stored(swarm), settings=synchronous)))
+    backup = await begin(swarm, Survey())
+    updates = VolumeUpdates(swarm.store, SystemClock(), mock.Mock(), mock.Mock())
+    await updates._update(stored(swarm), {"standby": "0"}, None)
+    assert swarm.store.view.operations.find(backup.id).state is OperationState.CANCELLED
 
 
 async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: JobCluster) -> None:
