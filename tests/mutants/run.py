@@ -24,8 +24,6 @@ from safeguard import Mutant
 TIME_LIMIT_S = 180
 #: For the tests of all mutants in one run.
 TIME_LIMIT_OF_ALL_S = 1200
-#: For that run, as in `make test`.
-_WORKERS = 4
 #: The exit code of `timeout`.
 TIMED_OUT = 124
 
@@ -127,12 +125,12 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
     return Verdict(mutant, by_test, by_sim)
 
 
-def without_any(mutants: list[Mutant], seeds: int) -> str:
+def without_any(mutants: list[Mutant], seeds: int, jobs: int) -> str:
     """The same tests on an unchanged copy; returns what failed, which would make every verdict worthless."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), None)
         tests = tuple(sorted({test for mutant in mutants for test in mutant.tests}))
-        passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(_WORKERS, len(tests) - 1))
+        passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(jobs, len(tests) - 1))
         if passed and seeds:
             passed, text = run_simulation(seeds, path)
     return "" if passed else text
@@ -151,7 +149,7 @@ def main() -> int:
         parser.error(f"no mutant {', '.join(unknown)}; there are {', '.join(known)}")
     chosen = [known[name] for name in given.names] or list(MUTANTS)
     began = time.monotonic()
-    broken = without_any(chosen, given.sim)
+    broken = without_any(chosen, given.sim, given.jobs)
     if broken:
         print(f"with every safeguard in place this fails: {broken}")
         return 1

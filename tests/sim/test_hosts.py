@@ -7,6 +7,7 @@ import pytest
 from sim.hosts import Hosts
 
 
+@pytest.mark.timeout(900)  # also in a run of the mutants, which allows a test one minute
 @pytest.mark.parametrize("seeds", [range(8), pytest.param(range(8, 200), marks=pytest.mark.long)])
 def test_a_host_that_keeps_answering_loses_no_task_within_the_limit(seeds: range) -> None:
     counts = Counter[str]()
