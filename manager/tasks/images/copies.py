@@ -83,6 +83,8 @@ class ImageCopies:
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         architecture = self._architecture(spec, copies) if key else ""
+        if problem and architecture:
+            raise Unavailable(problem)  # another host's build is an earlier release of the project
         warnings = [problem] if problem else _differences(image, copies, architecture)
         if copies and not key and copies[0].node_id not in self._managers():
             warnings.append(_STAYS_ON_WORKERS.format(image))
@@ -147,7 +149,7 @@ class ImageCopies:
             again = _Search(self._store, self._queries, name)
             copies += await again.ask([typed_at])
             if not again.has_answered(typed_at):
-                problem = f"the engine of this host did not say whether it has a new image {name}; try again"
+                problem = f"this host did not say whether it has a new image {name}; try again"
         return SearchResult(in_order(copies, managers, typed_at), problem)
 
     async def _can_be_stored(self) -> bool:

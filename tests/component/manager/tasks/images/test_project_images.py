@@ -7,12 +7,14 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
+from support.managers import eventually
 
 from pyswarm.agent.engine import NoSuchImage
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image import name_in_store
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ImageFilter, Platform, Service, ServiceSpec, Task
 from pyswarm.common.types.node import NodeImage
@@ -20,6 +22,7 @@ from pyswarm.common.types.service import ServiceExtras
 from pyswarm.manager.consensus.state import Transaction, entry
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.tasks.images import ImageUpkeep, LayerCacheLimits
+from pyswarm.manager.tasks.images.copies import ImageCopies
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "compose_build_v5.hex"
 FORGETFUL = LayerCacheLimits(free_bytes=0, free_share=0.0, unused_s=0.0)
@@ -48,6 +51,19 @@ async def test_a_build_wins_over_an_earlier_push_of_its_tag(tmp_path: Path) -> N
         service, warnings = await hosts.service(labels=PROJECT)
         assert [(await hosts[name].run(service))[0] for name in ("w1", "w2")] == [key, key]
         assert (warnings, hosts["w1"].engine.calls) == ([], [])
+
+
+async def test_no_service_gets_another_managers_build_while_the_users_manager_is_silent(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=0, managers=2) as hosts:
+        await build(hosts)
+        service, _ = await hosts.service(labels=PROJECT)
+        queries = hosts.cluster.managers[0].queries
+        silent = hosts["m2"].identity.node_id
+        hosts["m2"].disconnect()
+        await eventually(lambda: silent not in queries.listening(), "the node listens no more")
+        queries._timeout_s = 1.0
+        with pytest.raises(Unavailable, match="did not say whether it has a new image"):
+            await ImageCopies(hosts.cluster.store, queries).settle(service.spec, None, silent)
 
 
 async def test_a_build_that_no_host_has_is_replaced_by_nothing_but_its_own_push(tmp_path: Path) -> None:
