@@ -56,7 +56,7 @@ async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> N
                 if not await receiver.write(data):
                     break
             else:
-                # Unlike the errors of btrfs, this one is no fault of the copy.
+                # btrfs would refuse it too, but not with an error that is retried.
                 if end != END_COMMAND:
                     raise Unavailable("the stream of the volume ended early")
     except ProgramFailed as exc:
@@ -73,7 +73,8 @@ def _explained(error: ProgramFailed) -> Exception:
     if "ERROR: mknod " in error.stderr:
         return FailedPrecondition("the volume has a device file, which cannot be copied: remove it")
     # Its first line only announces the chroot.
-    reason = error.stderr.partition("ERROR: ")[2].partition("\n")[0] or f"exit code {error.exit_code}"
+    lines = (line for line in error.stderr.splitlines() if line and not line.startswith("Chroot to "))
+    reason = next(lines, f"exit code {error.exit_code}").removeprefix("ERROR: ")
     return FailedPrecondition(f"btrfs receive: {one_line(reason, MAX_ERROR_CHARS)}")
 
 
