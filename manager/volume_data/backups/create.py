@@ -155,7 +155,7 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
 
 
 def _begin(tx: Transaction, volumes: Sequence[Volume], data: _Data) -> Operation:
-    # That is the default schedule, and the one more backup of a volume without any, as after a move.
+    # Nobody asks for a default backup, or for the one that a volume without a schedule gets after a move.
     is_unasked = data.is_scheduled and not all(map(defaults.has_own_interval, volumes))
     is_preemptible = is_unasked and tx.can_store(features.DEFAULT_BACKUPS)
     return steps.begin(tx, replace(_spec_of(volumes, data), is_preemptible=is_preemptible), data, _PREPARING)

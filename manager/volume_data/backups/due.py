@@ -277,8 +277,10 @@ def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
     # returned since may have been the backup's store, so that the volume has no copy within reach.
     changes = (node.status.since for node in view.nodes.values())
     may_lack_copy = any(since is not None and since >= attempt.created_at for since in changes)
-    is_retried = _has_failed(attempt) and (is_cheap or may_lack_copy)
-    return attempt.created_at + (min(every, RETRY_BACKUP_AFTER) if is_retried else every)
+    was_preempted = attempt.state is OperationState.CANCELLED and attempt.spec.is_preemptible
+    is_retried = was_preempted or (_has_failed(attempt) and (is_cheap or may_lack_copy))
+    since = attempt.updated_at if was_preempted else attempt.created_at
+    return since + (min(every, RETRY_BACKUP_AFTER) if is_retried else every)
 
 
 def _first_due_at(view: View, volume: Volume, every: timedelta) -> datetime:

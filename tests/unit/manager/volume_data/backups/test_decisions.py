@@ -159,6 +159,14 @@ def test_a_failed_backup_is_retried_early_if_a_node_was_lost_since_it_began() ->
         assert _due(_view(plain, failed, lost), NOW) == due
 
 
+def test_a_preempted_backup_is_repeated_once_the_other_command_has_had_its_time() -> None:
+    cancelled = replace(_operation("backup", OperationState.CANCELLED), updated_at=NOW)
+    preempted = replace(cancelled, spec=replace(cancelled.spec, is_preemptible=True))
+    assert _due(_view(VOLUME, preempted), NOW + HOUR / 60) == []
+    assert _due(_view(VOLUME, preempted), NOW + HOUR / 6) == [VOLUME]
+    assert _due(_view(VOLUME, cancelled), NOW + HOUR) == []
+
+
 def test_only_scheduled_backups_of_a_scheduled_volume_expire() -> None:
     backups = [_backup(1), _backup(2, is_removed=True), _backup(3), _backup(4), _backup(5, is_scheduled=False)]
     assert retention.expired_backups(_view(VOLUME, *backups)) == [_backup(4)]
