@@ -33,6 +33,7 @@ _MAX_TRUSTED_HOPS = 4
 #: After a reload the new worker listens here, so old ones need not learn of new tasks. Workers of release 0.3 use
 #: this name too.
 _TASKS_SOCKET = f"unix@{SOCKETS_DIR}/handover"
+_TO_TASKS_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _DIRECT = ".direct"
 _NO_ANSWER_FILE = "no-answer.http"
 
@@ -244,17 +245,19 @@ def _configuration(state: ProxyState) -> Iterator[str]:
     yield from _section("defaults", *_CLIENT_DEFAULTS, *map(_error, _ERRORS))
     yield from _section("frontend web", *_web(state.settings))
     yield from _section(
-        "backend to_tasks",
+        "listen to_tasks",
+        f"bind {_TO_TASKS_SOCKET} mode 600",
+        "timeout client 24d",
         "option http-server-close",
         *_RETRY_ONCE,
         "http-request disable-l7-retry unless { method GET HEAD OPTIONS TRACE PUT DELETE }",
         f"server tasks {_TASKS_SOCKET}",
     )
     yield from _section("defaults", *_BACKEND_DEFAULTS, *_RETRY_ONCE, *map(_error, _ERRORS))
-    second_pass = f"server tasks {_TASKS_SOCKET} pool-max-conn 0 max-reuse 0"
+    second_pass = tuple(direct.backend_lines(_TASKS_SOCKET, _TO_TASKS_SOCKET))
     for number in range(state.backend_count):
         _, name = backend_names(number)
-        yield from _section(f"backend {name}", direct.BACKEND_RULE, second_pass, *_servers(state, number, name))
+        yield from _section(f"backend {name}", *second_pass, *_servers(state, number, name))
     yield from _section(
         "defaults",
         *_TASK_DEFAULTS,

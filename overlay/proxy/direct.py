@@ -1,10 +1,10 @@
 """The direct path, on which a GET or HEAD goes from the clients' frontend straight to a task. Pure.
 
-Each service has a second backend for it. There a rule chooses the task, and the only server with a weight is the
-frontend ``tasks``. So that gets the one retry, and each request whose task is down or withdrawn.
+Each service has a second backend for it. There a rule chooses the task. The one retry takes the second pass, as
+does each request whose task is down or withdrawn.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -19,7 +19,6 @@ TABLE = "round_robin"
 TABLE_LINE = "stick-table type string size 100k expire 24h store gpc0"
 #: The condition, after `CLIENT_RULES`, that a request takes the direct path.
 IS_DIRECT = "{ var(txn.server) -m found }"
-BACKEND_RULE = f"use-server %[var(txn.server)] if {IS_DIRECT}"
 
 # Debian 12's release. Later ones close the client's connection, and do not retry, when the sessions of a lost
 # task are shut down.
@@ -45,6 +44,26 @@ CLIENT_RULES = (
 #: For the frontend ``tasks``. It goes on with the same count, so a retry gets the next task. Every release
 #: loads the map, or it would refuse the commands that change it.
 TASK_RULES = (_COUNT_TASKS, _IF_RELEASE_RETRIES, *_CHOOSE_TASK, ".endif")
+
+
+def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
+    """The lines of a direct backend, before its tasks, which have no weight.
+
+    haproxy counts a failed connection as the one retry. Such a request has not run yet, so it goes to
+    ``retrying_socket``, where it has another.
+    """
+    new_connection = "pool-max-conn 0 max-reuse 0"
+    yield _IF_RELEASE_RETRIES
+    yield f"use-server %[var(txn.server)] if {IS_DIRECT}"
+    yield "use-server tasks if TRUE"
+    # No rule runs before a retry, but this expression does. The timeout is 0 until a connection has been made.
+    # With these ids, each key hashes to the server of its name. Only this hash type lets servers be added.
+    yield "balance hash cur_server_timeout,iif(connected,failed)"
+    yield "hash-type consistent"
+    yield f"server connected {tasks_socket} id 1 {new_connection}"
+    yield f"server failed {retrying_socket} id 2 {new_connection}"
+    yield f"server tasks {tasks_socket} weight 0 {new_connection}"
+    yield ".endif"
 
 
 def tasks_map(backends: Mapping[str, Backend]) -> dict[str, str]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from support.proxy_bench import LOOPBACK, ProxyBench, proxy_bench, route
 
 from pyswarm.common.types import DomainOptions
-from pyswarm.overlay.proxy import config
+from pyswarm.overlay.proxy import config, direct
 from pyswarm.overlay.types.proxy import ProxyServer
 
 SHOP, BLOG = "shop.test", "blog.test"
@@ -110,3 +110,19 @@ async def test_an_answer_that_is_not_http_is_retried_once(bench: ProxyBench) -> 
     async with await asyncio.start_server(answer, LOOPBACK, 0) as task:
         await bench.serve(route("shop", SHOP, ProxyServer("task", *task.sockets[0].getsockname())))
         assert (await bench.curl(SHOP, "/", "--http2"), len(requests)) == ("502 Bad Gateway\n", 2)
+
+
+@pytest.mark.parametrize("path", ["/crash", "/status/425"])
+async def test_a_failed_connection_does_not_count_as_a_run(bench: ProxyBench, path: str) -> None:
+    dead, app = await bench.app("dead"), await bench.app("app")
+    await bench.serve(route("shop", SHOP, dead, app))
+    dead.kill()
+    app.crashes = True
+    runs = []
+    # The first request for the dead task fails to connect, and the second finds it marked down.
+    for turn in (0, 1, 0, 1):
+        await bench.ask(f"set table {direct.TABLE} key b0:shop data.gpc0 {turn}")
+        app.requests.clear()
+        reply = await bench.raw(SHOP, SHOP, path)
+        runs.append((reply.status, len(app.requests)))
+    assert runs == [(502 if path == "/crash" else 425, 2)] * 4
