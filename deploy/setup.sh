@@ -15,7 +15,7 @@ for_demo=(docker.io:dockerd etcd-server:etcd etcd-client:etcdctl iproute2:ip nft
 for_tests=("${for_demo[@]}" iperf3 procps:ps e2fsprogs:mkfs.ext4 docker-registry vagrant mmdebstrap
   openssl openssh-client:ssh openssh-server:sshd btrfs-progs:mkfs.btrfs xfsprogs:mkfs.xfs restic rsync wireguard-go
   wireguard-tools:wg qemu-system-x86:qemu-system-x86_64 pebble prometheus prometheus-alertmanager chromium
-  bind9:named)
+  bind9:named bind9-dnsutils:nsupdate)
 # The service of each package that tests run as a program. It would start at the next boot.
 declare -A services=([bind9]=named [docker.io]=docker [docker-registry]=docker-registry [etcd-server]=etcd [haproxy]=haproxy
   [nginx]=nginx [openssh-server]=ssh [prometheus]=prometheus [prometheus-alertmanager]=prometheus-alertmanager)
