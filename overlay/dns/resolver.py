@@ -22,8 +22,11 @@ from pyswarm.overlay.etcd.model import OverlayState
 #: How long a question waits. A container's first may come before the agent has its address from the engine, and
 #: before its virtual IPs work.
 HOLD_S = 1.0
-#: The daemon's first state takes longer, as a manager has to start etcd. The engine waits four seconds.
+#: The daemon's first state takes longer, as a manager has to start etcd. The engine waits four seconds, and a
+#: query that can be forwarded needs some of them for that.
 _FIRST_STATE_FACTOR = 3
+#: One that can only fail waits all four: its client may have repeated it, and takes the error for both attempts.
+_NEEDS_STATE_FACTOR = 4
 #: NS, SOA, DS and DNSKEY, which resolvers ask of top-level domains.
 _ZONE_TYPES = (2, 6, 43, 48)
 
@@ -131,14 +134,15 @@ class Resolver:
             # Without a state, a name that the engine does not know may be the cluster's.
             if packet is not None and (has_state or not self._may_be_missing(query, packet)):
                 return packet
+        needs_state = packet is not None or may_be_ours(query.labels)
         if packet is not None and self._state is None:
-            await self._wait(lambda: self._state is not None)
+            await self._wait(lambda: self._state is not None, needs_state=needs_state)
         elif self._unsure(query, source):
-            await self._wait(lambda: not self._unsure(query, source))
+            await self._wait(lambda: not self._unsure(query, source), needs_state=needs_state)
         answer = self._answer(query, source)
         if answer is not None:
             return self._write(query, answer)
-        if self._state is None and (packet is not None or may_be_ours(query.labels)):
+        if self._state is None and needs_state:
             return messages.failure(query)  # other servers would answer that there is no such name
         return packet or await self._forward(query, source, tcp=tcp)
 
@@ -194,11 +198,11 @@ class Resolver:
             return answer is not None and answer.virtual
         return self._scope(source) is None and names.concerns(query.labels)
 
-    async def _wait(self, sure: Callable[[], bool]) -> None:
+    async def _wait(self, sure: Callable[[], bool], *, needs_state: bool) -> None:
         self._metrics.held.inc()
-        is_first = self._state is None
+        first_factor = _NEEDS_STATE_FACTOR if needs_state else _FIRST_STATE_FACTOR
         try:
-            async with asyncio.timeout(self._hold_s * (_FIRST_STATE_FACTOR if is_first else 1)):
+            async with asyncio.timeout(self._hold_s * (first_factor if self._state is None else 1)):
                 while not sure():
                     await self._changed.wait()
         except TimeoutError:

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import struct
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -13,10 +14,10 @@ import pytest
 from dnslib import RR, A, DNSRecord
 from prometheus_client import CollectorRegistry
 
-from pyswarm.overlay.dns import messages
+from pyswarm.overlay.dns import messages, redirect_holder
 from pyswarm.overlay.dns.handler import MAX_OPEN_EACH
 from pyswarm.overlay.dns.metrics import DnsMetrics
-from pyswarm.overlay.dns.resolver import Resolver
+from pyswarm.overlay.dns.resolver import HOLD_S, Resolver
 from pyswarm.overlay.dns.server import DnsServer
 from pyswarm.overlay.dns.upstream import Server, Upstream
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, OverlayState, ServiceEntry, ServiceNetwork
@@ -247,11 +248,15 @@ async def test_an_answer_that_does_not_fit_into_udp_is_complete_over_tcp(bench: 
 
 async def test_before_the_first_state_a_name_of_the_cluster_gets_a_temporary_error(bench: Bench) -> None:
     await bench.server.stop()
-    fresh = Bench()
+    speed = 4
+    fresh = Bench(HOLD_S / speed)
     fresh.servers = bench.servers
     await fresh.server.start()
     try:
+        began_s = time.monotonic()
         assert (await fresh.ask("web")).header.rcode == 2
+        waited_s = redirect_holder.WAIT_S + (time.monotonic() - began_s) * speed
+        assert round(waited_s, 1) >= 8, "guarantees.md lets queries wait that long for a daemon"
         assert addrs(await fresh.ask("example.com")) == ["192.0.2.1"]
     finally:
         await fresh.server.stop()
