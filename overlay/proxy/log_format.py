@@ -1,7 +1,7 @@
 """The line that haproxy logs for each request, from which metrics and access log are made. Pure.
 
-A line begins with service, status and duration. With the access log on, a tab and the details follow. haproxy's
-own statistics would not do: they have no histogram, and each reload resets them.
+A line begins with service, status, duration and termination state. With the access log on, a tab and the details
+follow. haproxy's own statistics would not do: they have no histogram, and each reload resets them.
 """
 
 import re
@@ -17,12 +17,15 @@ from pyswarm.overlay.proxy import hold
 _MAX_LINE_BYTES = 4000
 #: What haproxy logs for a value that a request lacks.
 _MISSING = ("-", "<NOSRV>", "<BADREQ>")
-#: nginx's code for a request that the client abandoned before the response. haproxy has no status then.
+#: nginx's code for a request that the client abandoned before the response.
 ABANDONED = 499
+#: The termination states in which haproxy logs such a request as 503 or 400. In others it has no status.
+_ABANDONED_STATES = (b"CC", b"CH")
 _SERVER_HEADER = "pyswarm-server"
 
-_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta"
-_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)")
+_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts"
+#: A worker that was started by release 0.4 logs no state.
+_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)(?: ([A-Za-z-]{2}))?")
 #: Only the last field can contain spaces, so a client cannot shift the others.
 _DETAILS_FORMAT = (
     "%[date(0,ms)] %ci %[var(txn.client)] %B %[var(txn.log_server),url_enc] %ts%[var(txn.failure),url_enc] %HV %HM"
@@ -68,7 +71,7 @@ def parse_summary(text: bytes) -> Summary | None:
     found = _SUMMARY.fullmatch(text)
     if found is None:
         return None
-    status = int(found[2])
+    status = ABANDONED if found[4] in _ABANDONED_STATES else int(found[2])
     return Summary(_given(found[1].decode()), status if status > 0 else ABANDONED, max(int(found[3]), 0))
 
 

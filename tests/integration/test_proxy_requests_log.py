@@ -86,3 +86,16 @@ async def test_a_request_without_an_answer_is_logged_once(seen: Observed) -> Non
         (503, "", "SC"),
     ]
     assert not [name for name in reply.headers if name.startswith("pyswarm")]
+
+
+async def test_a_client_that_leaves_is_not_counted_as_a_bad_request(seen: Observed) -> None:
+    bench = seen.bench
+    bench.settings = ProxySettings(access_log=True)
+    await bench.serve(route("shop", "shop.test", await bench.app("task1")))
+    await bench.curl("shop.test", "/status/400")
+    upload = ("-d", "x", "-H", "Content-Length: 2")
+    for options in (("--http1.1",), ("--http2",), ("--http2", "-d", "x"), ("--http1.1", *upload)):
+        await bench.curl("shop.test", "/slow", *options, "-m", "1")
+    await until(lambda: len(seen.entries()) == 5, "all are logged")
+    assert [entry["status"] for entry in seen.entries()] == [400, 499, 499, 499, 499], seen.entries()
+    assert (seen.count("shop", 400), seen.count("shop", 499)) == (1, 4)
