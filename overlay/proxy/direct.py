@@ -55,6 +55,7 @@ def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
     new_connection = "pool-max-conn 0 max-reuse 0"
     yield _IF_RELEASE_RETRIES
     yield f"use-server %[var(txn.server)] if {IS_DIRECT}"
+    # haproxy skips this rule after an unknown name, so `TASKS_FILE` must only name servers that exist.
     yield "use-server tasks if TRUE"
     # No rule runs before a retry, but this expression does. The timeout is 0 until a connection has been made.
     # With these ids, each key hashes to the server of its name. Only this hash type lets servers be added.

@@ -11,7 +11,7 @@ from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, Withdraw
 from pyswarm.overlay.proxy.wildcards import exclusions
 from pyswarm.overlay.types.proxy import ProxyRoute
 
-#: A spare backend takes about 20 KB of memory.
+#: A spare backend takes about 55 KB of memory, with its counterpart on the direct path.
 MIN_BACKENDS = 128
 #: After a task has ended, slow clients have this long to fetch what haproxy has buffered for them.
 DELETE_AFTER_S = 10.0
