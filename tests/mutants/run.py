@@ -28,12 +28,17 @@ TIME_LIMIT_OF_ALL_S = 1200
 TIMED_OUT = 124
 
 
+class InconclusiveError(Exception):
+    """pytest failed, but no test did. A mistake in the list or a test that hangs proves nothing."""
+
+
 class Verdict(NamedTuple):
     """The tests that noticed the missing safeguard; empty texts if none did."""
 
     mutant: Mutant
     by_test: str
     by_sim: str
+    error: str = ""
 
     @property
     def caught(self) -> bool:
@@ -47,7 +52,7 @@ def copy_of_the_package(folder: Path, mutant: Mutant | None) -> Path:
     changed = mutated(mutant) if mutant is not None else {}
     for name in COMPONENTS:
         if any(file.startswith(f"{name}/") for file in changed):
-            shutil.copytree(ROOT / name, package / name, ignore=shutil.ignore_patterns("__pycache__"))
+            shutil.copytree(ROOT / name, package / name)  # with its bytecode, so only changed files are compiled
         else:
             (package / name).symlink_to(ROOT / name)
     for file, source in changed.items():
@@ -81,7 +86,7 @@ def mutated(mutant: Mutant) -> dict[str, str]:
 def _run(arguments: list[str], path: Path, limit_s: float) -> tuple[bool, str]:
     """Runs Python on the package in ``path``: (did it pass, its output)."""
     argv = [str(path / "bin" / "python"), *arguments]
-    env = {**os.environ, "PYTHONPATH": str(path), "PYTHONDONTWRITEBYTECODE": "1", "PYTHONHASHSEED": "0"}
+    env = {**os.environ, "PYTHONPATH": str(path), "PYTHONDONTWRITEBYTECODE": "", "PYTHONHASHSEED": "0"}
     # Interrupted before it is killed, so that a test can take its lab down.
     limited = ["timeout", "--foreground", "--signal=INT", "--kill-after=60", str(limit_s), *argv]
     done = subprocess.run(limited, env=env, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -99,8 +104,7 @@ def run_tests(
     passed, output = _run(["-m", "pytest", *options, *map(find_test, tests)], path, limit_s)
     failed = [line.split()[1] for line in output.splitlines() if line.startswith(("FAILED ", "ERROR "))]
     if not failed and not passed:
-        # No test failed: a mistake in the list or a test that hangs says nothing about the safeguard.
-        raise SystemExit(f"{' '.join(tests)}: {output.strip().splitlines()[-1]}")
+        raise InconclusiveError(output.strip().rpartition("\n")[2])
     return passed, failed[0].removeprefix("tests/") if failed else ""
 
 
@@ -116,7 +120,10 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
     """Whether anything notices that this safeguard is missing."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), mutant)
-        passed, text = run_tests(mutant.tests, path)
+        try:
+            passed, text = run_tests(mutant.tests, path)
+        except InconclusiveError as error:
+            return Verdict(mutant, "", "", f"INCONCLUSIVE: {error}")
         by_test = "" if passed else text
         by_sim = ""
         if seeds:
@@ -130,7 +137,10 @@ def without_any(mutants: list[Mutant], seeds: int, jobs: int) -> str:
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), None)
         tests = tuple(sorted({test for mutant in mutants for test in mutant.tests}))
-        passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(jobs, len(tests) - 1))
+        try:
+            passed, text = run_tests(tests, path, TIME_LIMIT_OF_ALL_S, min(jobs, len(tests) - 1))
+        except InconclusiveError as error:
+            return f"pytest: {error}"
         if passed and seeds:
             passed, text = run_simulation(seeds, path)
     return "" if passed else text
@@ -158,7 +168,7 @@ def main() -> int:
         for verdict in pool.map(lambda mutant: judge(mutant, given.sim), chosen):
             if not verdict.caught:
                 survivors.append(verdict.mutant.name)
-            how = verdict.by_test or ("-" if verdict.by_sim else "SURVIVED")
+            how = verdict.error or verdict.by_test or ("-" if verdict.by_sim else "SURVIVED")
             sim = "" if not given.sim else f"  simulation: {verdict.by_sim or '-'}"
             print(f"{verdict.mutant.name:38} {how}{sim}", flush=True)
     took = time.monotonic() - began
