@@ -14,6 +14,8 @@ from xdist.workermanage import WorkerController
 
 #: How many workers may have each of the expensive things, by the part of the group's name before the colon.
 HOLDERS = {"cluster": 2, "managers": 1, "engine": 1, "hosts": 1}
+#: Files that are given out by function: their tests share nothing, and take one worker too long.
+SPLIT_FILES = ("/test_data_walks.py",)
 
 
 class Sharing(LoadGroupScheduling):
@@ -26,7 +28,8 @@ class Sharing(LoadGroupScheduling):
 
     def _split_scope(self, nodeid: str) -> str:
         scope: str = super()._split_scope(nodeid)
-        return scope.partition("::")[0]
+        file, _, test = scope.partition("::")
+        return f"{file}/{test.partition('[')[0]}" if file.endswith(SPLIT_FILES) else file
 
     def _assign_work_unit(self, node: WorkerController) -> None:
         scope = self._next_for(node)

@@ -74,3 +74,7 @@ def test_expensive_fixtures_are_used_by_few_workers_and_every_file_runs_once(wor
 
 def test_a_worker_gets_no_files_if_there_are_too_few() -> None:
     assert share(4, {"a": (5, "engine"), "b": (5, "engine"), "c": (1, "")})[2:] == [[], []]
+
+
+def test_the_functions_of_a_split_file_go_to_several_workers() -> None:
+    assert share(2, {"test_data_walks.py": (6, "")}) == [["test_data_walks.py"]] * 2
