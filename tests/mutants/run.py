@@ -52,7 +52,8 @@ def copy_of_the_package(folder: Path, mutant: Mutant | None) -> Path:
     changed = mutated(mutant) if mutant is not None else {}
     for name in COMPONENTS:
         if any(file.startswith(f"{name}/") for file in changed):
-            shutil.copytree(ROOT / name, package / name)  # with its bytecode, so only changed files are compiled
+            # With its bytecode, so only changed files are compiled. Python renames a *.pyc.* once it is written.
+            shutil.copytree(ROOT / name, package / name, ignore=shutil.ignore_patterns("*.pyc.*"))
         else:
             (package / name).symlink_to(ROOT / name)
     for file, source in changed.items():
@@ -120,16 +121,15 @@ def judge(mutant: Mutant, seeds: int) -> Verdict:
     """Whether anything notices that this safeguard is missing."""
     with tempfile.TemporaryDirectory(prefix="mutant-") as name:
         path = copy_of_the_package(Path(name), mutant)
+        by_test = by_sim = error = ""
         try:
-            passed, text = run_tests(mutant.tests, path)
-        except InconclusiveError as error:
-            return Verdict(mutant, "", "", f"INCONCLUSIVE: {error}")
-        by_test = "" if passed else text
-        by_sim = ""
+            _, by_test = run_tests(mutant.tests, path)
+        except InconclusiveError as exc:
+            error = f"INCONCLUSIVE: {exc}"
         if seeds:
             passed, text = run_simulation(seeds, path)
             by_sim = "" if passed else text
-    return Verdict(mutant, by_test, by_sim)
+    return Verdict(mutant, by_test, by_sim, error)
 
 
 def without_any(mutants: list[Mutant], seeds: int, jobs: int) -> str:
@@ -163,19 +163,24 @@ def main() -> int:
     if broken:
         print(f"with every safeguard in place this fails: {broken}")
         return 1
-    survivors = []
+    survivors, inconclusive = [], []
     with concurrent.futures.ThreadPoolExecutor(given.jobs) as pool:
         for verdict in pool.map(lambda mutant: judge(mutant, given.sim), chosen):
-            if not verdict.caught:
+            if verdict.error:
+                inconclusive.append(verdict.mutant.name)
+            elif not verdict.caught:
                 survivors.append(verdict.mutant.name)
             how = verdict.error or verdict.by_test or ("-" if verdict.by_sim else "SURVIVED")
             sim = "" if not given.sim else f"  simulation: {verdict.by_sim or '-'}"
             print(f"{verdict.mutant.name:38} {how}{sim}", flush=True)
     took = time.monotonic() - began
-    print(f"{len(chosen) - len(survivors)} of {len(chosen)} safeguards are missed when taken out, in {took:.0f} s")
+    caught = len(chosen) - len(survivors) - len(inconclusive)
+    print(f"{caught} of {len(chosen)} safeguards are missed when taken out, in {took:.0f} s")
     if survivors:
         print(f"nothing notices: {', '.join(survivors)}")
-    return 1 if survivors else 0
+    if inconclusive:
+        print(f"the tests hang or cannot run: {', '.join(inconclusive)}")
+    return int(caught < len(chosen))
 
 
 if __name__ == "__main__":
