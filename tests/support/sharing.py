@@ -2,7 +2,7 @@
 
 A worker takes whole files, because what the tests of a file share is made once per worker. Files that share
 something expensive, such as the cluster of the end-to-end tests, say so with their ``xdist_group``. Only a few
-workers have one, and they take such files before any others.
+workers have one, and they take such files before any others. Only ``SPLIT_FILES`` go to several workers.
 """
 
 from itertools import chain
