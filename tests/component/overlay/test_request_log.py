@@ -67,6 +67,12 @@ async def test_requests_are_counted_by_service_status_and_duration(reader: Reade
     assert not reader.path.exists()
 
 
+async def test_only_a_client_that_left_before_the_response_counts_as_499(reader: Reader) -> None:
+    await reader.send(b"shop 503 6 CC\nshop 400 6 CH\nshop -1 6 CR\nshop 400 6 --\nshop 503 6 SC\nshop 200 6 CD\n")
+    for code, count in {"499": 3, "400": 1, "503": 1, "200": 1}.items():
+        assert reader.value("pyswarm_service_http_requests_total", service="shop", code=code) == count
+
+
 async def test_the_number_of_series_is_bounded(reader: Reader) -> None:
     await reader.send(
         b"".join(b"shop %d 1\n" % code for code in range(600, 700)) + b"gone 200 1\nProxy web stopped\n"
