@@ -131,9 +131,10 @@ def some_routes(draw: st.DrawFn) -> list[ProxyRoute]:
 @settings(max_examples=60)
 @given(st.lists(some_routes(), max_size=5))
 def test_the_commands_lead_to_what_the_files_say(steps: list[list[ProxyRoute]]) -> None:
+    built_in = {"/hold": False, ".direct/tasks": True, ".direct/connected": True, ".direct/failed": True}
     state, enabled, routes = (
         EMPTY,
-        {f"b{n}/hold": False for n in range(plan.MIN_BACKENDS)},
+        {f"b{n}{name}": is_ready for n in range(plan.MIN_BACKENDS) for name, is_ready in built_in.items()},
         dict[tuple[str, str], str](),
     )
     for step in steps:
@@ -161,7 +162,7 @@ def test_the_commands_lead_to_what_the_files_say(steps: list[list[ProxyRoute]]) 
             f"b{section.split()[0]}/{line.split()[1]}": not line.endswith(" disabled")
             for section in files["haproxy.cfg"].split("\nbackend b")[1:]
             for line in section.splitlines()
-            if line.startswith("  server ") and not line.startswith("  server tasks ")
+            if line.startswith("  server ")
         }
         assert lines(state, after(state, *step)) == []
 
