@@ -21,6 +21,9 @@ EXIT_TIMEOUT = 3
 _CALL_TIMEOUT_S = 30.0
 _UNPAUSE_TIMEOUT_S = 120.0
 _RETRY_INTERVAL_S = 0.5
+#: With cgroup v1, runc gives up within a second if a process waits for its disk, as a busy database often does.
+_FREEZE_FAILED = "unable to freeze"
+_PAUSE_ATTEMPTS = 20
 #: No pause begins this shortly before a health check, unless none of them ends within ``_MAX_CHECK_WAIT_S``.
 _CHECK_MARGIN_S = 1.0
 _MAX_CHECK_WAIT_S = 10.0
@@ -68,9 +71,8 @@ def _wait_between_checks(url: str, containers: list[str]) -> None:
         time.sleep(_CHECK_POLL_S)
 
 
-def _hold(url: str, containers: list[str], max_s: float) -> int | str:
-    _wait_between_checks(url, containers)
-    deadline_s = time.monotonic() + max_s
+def _pause(url: str, containers: list[str]) -> str:
+    """Returns the first error, or nothing if all are paused."""
     for container in containers:
         try:
             status, text = _call(url, "POST", f"/containers/{container}/pause")
@@ -78,11 +80,31 @@ def _hold(url: str, containers: list[str], max_s: float) -> int | str:
             return f"cannot pause container {container[:12]}: {exc}"
         if status != 204:
             return f"cannot pause container {container[:12]}: {text.strip()}"
-    os.write(1, b"paused\n")
+    return ""
+
+
+def _is_released(timeout_s: float) -> bool:
+    """Waits for the end of standard input."""
     poller = select.poll()
     poller.register(0, select.POLLIN)
-    released = poller.poll(max(0.0, deadline_s - time.monotonic()) * 1000)
-    return 0 if released else EXIT_TIMEOUT
+    return bool(poller.poll(max(0.0, timeout_s) * 1000))
+
+
+def _hold(url: str, containers: list[str], max_s: float) -> int | str:
+    for _ in range(_PAUSE_ATTEMPTS):
+        _wait_between_checks(url, containers)
+        deadline_s = time.monotonic() + max_s
+        if not (error := _pause(url, containers)):
+            os.write(1, b"paused\n")
+            return 0 if _is_released(deadline_s - time.monotonic()) else EXIT_TIMEOUT
+        if _FREEZE_FAILED not in error:
+            break
+        # The others run meanwhile, so that no pause is longer than allowed.
+        for container in containers:
+            _unpause(url, container)
+        if _is_released(_RETRY_INTERVAL_S):
+            break
+    return error
 
 
 def _unpause(url: str, container: str) -> bool:

@@ -4,9 +4,10 @@ import asyncio
 import mmap
 import os
 import signal
+import subprocess
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -116,6 +117,60 @@ async def test_a_pause_begins_between_two_health_checks(pauses: EnginePauses, do
     async with pauses.paused({"data"}, 600):
         assert "checked" in _paused(dockerd)
         assert "sleep 2" not in dockerd.docker("top", "checked")
+
+
+@pytest.fixture
+def stalled_disk(pauses: EnginePauses, dockerd: Dockerd, tmp_path: Path) -> Iterator[Path]:
+    """A frozen file system. The volume's writer "stalled" waits for a loop device whose file is on it."""
+    if not Path("/sys/fs/cgroup/freezer").exists():
+        pytest.skip("runc gives up a pause early only with cgroup v1")
+    require_binary("mkfs.ext4", "losetup", "fsfreeze")
+    disk, image = tmp_path / "disk", tmp_path / "disk.img"
+    disk.mkdir()
+    subprocess.run(["mkfs.ext4", "-q", image, "8M"], check=True)
+    with ExitStack() as cleanup:
+        subprocess.run(["mount", "-o", "loop", image, disk], check=True)
+        cleanup.callback(subprocess.run, ["umount", "--lazy", disk], check=True)
+        (disk / "file").write_bytes(bytes(4096))
+        device = subprocess.check_output(["losetup", "--find", "--show", disk / "file"], text=True).strip()
+        cleanup.callback(subprocess.run, ["losetup", "--detach", device], check=True)
+        subprocess.run(["fsfreeze", "--freeze", disk], check=True)
+        cleanup.callback(subprocess.run, ["fsfreeze", "--unfreeze", disk], capture_output=True, check=False)
+        options = ("--network=none", "--volume=data:/data", f"--device={device}:/dev/slow")
+        script = "dd if=/dev/zero of=/dev/slow count=1 conv=fsync; sleep 600"
+        dockerd.docker("run", "-d", "--name=stalled", *options, "busybox:latest", "sh", "-c", script)
+        wait_until(lambda: "D" in dockerd.docker("top", "stalled", "-o", "pid,s").split(), 30, "a write waits")
+        # The engine lists the newest container first, so this one is already paused when the other fails.
+        _run(dockerd, "newer", "data:/data")
+        yield disk
+
+
+@pytest.mark.long
+async def test_a_pause_is_tried_again_while_a_writer_waits_for_its_disk(
+    pauses: EnginePauses, dockerd: Dockerd, stalled_disk: Path
+) -> None:
+    failures = dockerd.log().count("unable to freeze")
+
+    def recover() -> None:
+        wait_until(lambda: dockerd.log().count("unable to freeze") > failures, 30, "a pause has failed")
+        subprocess.run(["fsfreeze", "--unfreeze", stalled_disk], check=True)
+
+    recovery = asyncio.create_task(asyncio.to_thread(recover))
+    async with pauses.paused({"data"}, 600):
+        assert _paused(dockerd) == {"writer", "stalled", "newer"}
+    await recovery
+    assert _paused(dockerd) == set()
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("stalled_disk")
+async def test_a_disk_that_stays_stalled_is_not_reported_as_a_long_pause(
+    pauses: EnginePauses, dockerd: Dockerd
+) -> None:
+    with pytest.raises(FailedPrecondition, match=r"^cannot pause container \w{12}: .*unable to freeze"):
+        async with pauses.paused({"data"}, 1):
+            pytest.fail("the copy began")
+    assert _paused(dockerd) == set()
 
 
 @pytest.mark.usefixtures("pauses")

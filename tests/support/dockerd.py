@@ -38,6 +38,10 @@ class Dockerd:
         """Runs a command on the engine's host."""
         return self._lab.sh("h1", *argv).stdout.strip()
 
+    def log(self) -> str:
+        """Returns what the engine has logged."""
+        return (self._lab.datadir / "h1" / "dockerd.log").read_text()
+
     def kill(self) -> None:
         """Kills the engine with kill -9. Containers go on."""
         self._lab.kill("h1", "engine")
