@@ -23,10 +23,10 @@ _UNPAUSE_TIMEOUT_S = 120.0
 _RETRY_INTERVAL_S = 0.5
 #: With cgroup v1, runc gives up within a second if a process waits for its disk, as a busy database often does.
 _FREEZE_FAILED = "unable to freeze"
-_PAUSE_ATTEMPTS = 20
-#: No pause begins this shortly before a health check, unless none of them ends within ``_MAX_CHECK_WAIT_S``.
+#: How long a pause waits for health checks and repeats such failures, in all. The host's other pauses wait too.
+_MAX_DELAY_S = 10.0
+#: No pause begins this shortly before a health check.
 _CHECK_MARGIN_S = 1.0
-_MAX_CHECK_WAIT_S = 10.0
 _CHECK_POLL_S = 0.05
 _DEFAULT_CHECK_INTERVAL_NS = 30 * 10**9
 _MAX_RESPONSE_BYTES = 1024**2
@@ -63,14 +63,6 @@ def _is_check_due(url: str, container: str) -> bool:
     return False
 
 
-def _wait_between_checks(url: str, containers: list[str]) -> None:
-    """An engine that pauses a container while it starts a health check cannot unpause it until the check times
-    out, after 30 s by default."""
-    deadline_s = time.monotonic() + _MAX_CHECK_WAIT_S
-    while any(_is_check_due(url, container) for container in containers) and time.monotonic() < deadline_s:
-        time.sleep(_CHECK_POLL_S)
-
-
 def _pause(url: str, containers: list[str]) -> str:
     """Returns the first error, or nothing if all are paused."""
     for container in containers:
@@ -91,20 +83,23 @@ def _is_released(timeout_s: float) -> bool:
 
 
 def _hold(url: str, containers: list[str], max_s: float) -> int | str:
-    for _ in range(_PAUSE_ATTEMPTS):
-        _wait_between_checks(url, containers)
+    last_attempt_s, wait_s = time.monotonic() + _MAX_DELAY_S, 0.0
+    while not _is_released(wait_s):
+        may_wait = time.monotonic() < last_attempt_s
+        # An engine that pauses a container while it starts a health check cannot unpause it until the check times
+        # out, after 30 s by default.
+        if may_wait and any(_is_check_due(url, container) for container in containers):
+            wait_s = _CHECK_POLL_S
+            continue
         deadline_s = time.monotonic() + max_s
         if not (error := _pause(url, containers)):
             os.write(1, b"paused\n")
             return 0 if _is_released(deadline_s - time.monotonic()) else EXIT_TIMEOUT
-        if _FREEZE_FAILED not in error:
-            break
-        # The others run meanwhile, so that no pause is longer than allowed.
-        for container in containers:
-            _unpause(url, container)
-        if _is_released(_RETRY_INTERVAL_S):
-            break
-    return error
+        # All run until the next attempt, so that no pause is longer than allowed.
+        if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, each) for each in containers)):
+            return error
+        wait_s = _RETRY_INTERVAL_S
+    return 0
 
 
 def _unpause(url: str, container: str) -> bool:

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
@@ -51,8 +52,9 @@ async def pauses(dockerd: Dockerd, tmp_path: Path) -> AsyncIterator[EnginePauses
     dockerd.docker("volume", "rm", "data")
 
 
-def _run(dockerd: Dockerd, name: str, mount: str) -> None:
-    dockerd.docker("run", "-d", "--network=none", "--name", name, "-v", mount, "busybox:latest", "sleep", "600")
+def _run(dockerd: Dockerd, name: str, mount: str, *options: str) -> None:
+    options = ("--network=none", "--name", name, "-v", mount, *options)
+    dockerd.docker("run", "-d", *options, "busybox:latest", "sleep", "600")
 
 
 def _paused(dockerd: Dockerd) -> set[str]:
@@ -111,8 +113,7 @@ async def test_the_writers_of_a_path_and_of_those_below_it_are_paused(
 
 
 async def test_a_pause_begins_between_two_health_checks(pauses: EnginePauses, dockerd: Dockerd) -> None:
-    options = ("--network=none", "--volume=data:/data", "--health-cmd=sleep 2", "--health-interval=2s")
-    dockerd.docker("run", "-d", "--name=checked", *options, "busybox:latest", "sleep", "600")
+    _run(dockerd, "checked", "data:/data", "--health-cmd=sleep 2", "--health-interval=2s")
     wait_until(lambda: "sleep 2" in dockerd.docker("top", "checked"), 30, "a health check runs")
     async with pauses.paused({"data"}, 600):
         assert "checked" in _paused(dockerd)
@@ -141,7 +142,7 @@ def stalled_disk(pauses: EnginePauses, dockerd: Dockerd, tmp_path: Path) -> Iter
         dockerd.docker("run", "-d", "--name=stalled", *options, "busybox:latest", "sh", "-c", script)
         wait_until(lambda: "D" in dockerd.docker("top", "stalled", "-o", "pid,s").split(), 30, "a write waits")
         # The engine lists the newest container first, so this one is already paused when the other fails.
-        _run(dockerd, "newer", "data:/data")
+        _run(dockerd, "newer", "data:/data", "--health-cmd=true", "--health-interval=5s")
         yield disk
 
 
@@ -168,9 +169,23 @@ async def test_a_disk_that_stays_stalled_is_not_reported_as_a_long_pause(
     pauses: EnginePauses, dockerd: Dockerd
 ) -> None:
     with pytest.raises(FailedPrecondition, match=r"^cannot pause container \w{12}: .*unable to freeze"):
-        async with pauses.paused({"data"}, 1):
+        # A deployment waits this long for its backup.
+        async with asyncio.timeout(30), pauses.paused({"data"}, 1):
             pytest.fail("the copy began")
     assert _paused(dockerd) == set()
+
+
+@pytest.mark.long
+async def test_a_pause_that_is_cancelled_while_it_waits_never_begins(
+    pauses: EnginePauses, dockerd: Dockerd
+) -> None:
+    _run(dockerd, "checked", "data:/data", "--health-cmd=sleep 25", "--health-interval=1s")
+    wait_until(lambda: "sleep 25" in dockerd.docker("top", "checked"), 30, "a health check runs")
+    began_s = time.time()
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1), pauses.paused({"data"}, 600):
+            pytest.fail("the copy began")
+    assert not dockerd.docker("events", f"--since={began_s}", f"--until={time.time()}", "--filter=event=pause")
 
 
 @pytest.mark.usefixtures("pauses")
