@@ -15,9 +15,7 @@ import asyncio
 import operator
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from typing import Generic, TypeVar
 
-import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
@@ -26,18 +24,16 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
-from pyswarm.overlay.vips.messages import VipMessages
-from pyswarm.overlay.vips.namespace import Namespace, NamespaceGone
-from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, gone, tables, withdrawn
+from pyswarm.overlay.vips.batch import NO_FLOWS, Client, Job, PairCache, carry_out
+from pyswarm.overlay.vips.namespace import Namespace
+from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
 
 log = get_logger("vips")
-T = TypeVar("T")
 _EMPTY: VipTable = {}
 
 #: Pause between two readings of all tables: a container whose root may change its table could cause them without
@@ -56,71 +52,6 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 #: Each container holds up to three descriptors until its batch is closed, and libnftables works only with low
 #: ones.
 BATCH = 100
-
-
-_NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
-
-
-class _Client(msgspec.Struct):
-    """A container. ``known``: ``have`` is what its table holds (None: it has no table); ``quiet_at``: see
-    ``Namespace.forget_stale``; ``stale``: virtual IPs, and addresses of ended tasks, whose flows could not be
-    forgotten yet."""
-
-    addrs: frozenset[str]
-    networks: frozenset[str]
-    pid: int
-    namespace: Namespace | None = None
-    known: bool = False
-    have: VipTable | None = None
-    quiet_at: int | None = None
-    stale: tuple[frozenset[str], frozenset[str]] = _NO_FLOWS
-    complaint: str = ""
-
-    @property
-    def exists(self) -> bool:
-        """Whether there is a namespace that can have a table."""
-        return self.pid > 0 or self.namespace is not None
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether its table need not be read, and no flows are left to forget."""
-        return self.known and self.stale == _NO_FLOWS
-
-
-class _PairCache(Generic[T]):
-    """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
-    identity."""
-
-    def __init__(self, find: Callable[[VipTable, VipTable], T]) -> None:
-        self._find = find
-        self._found: dict[tuple[int, int], tuple[VipTable, VipTable, T]] = {}
-
-    def __call__(self, have: VipTable, want: VipTable) -> T:
-        key = id(have), id(want)
-        if key not in self._found:
-            self._found[key] = have, want, self._find(have, want)
-        return self._found[key][2]
-
-
-class _Job(msgspec.Struct):
-    """One container's turn: what is to be done, and the result. ``recreated``: its table is new; ``withdrawn``:
-    its virtual IPs that have lost a task; ``lost``: addresses of such tasks that have ended; ``doubts``: see
-    `VipService`."""
-
-    client_id: str
-    client: _Client
-    want: VipTable
-    doubts: int
-    namespace: Namespace | None = None
-    have: VipTable | None = None
-    quiet_at: int | None = None
-    recreated: bool = False
-    withdrawn: frozenset[str] = frozenset()
-    lost: frozenset[str] = frozenset()
-    repaired: bool = False
-    seen: VipTable | None = None
-    error: str = ""
-    flows_error: str = ""
 
 
 class VipService:
@@ -150,7 +81,7 @@ class VipService:
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
-        self._clients: dict[str, _Client] = {}
+        self._clients: dict[str, Client] = {}
         #: The containers that the next pass looks at. One stays here until its table is in order.
         self._due: set[str] = set()
         #: The sets of networks whose containers' tables lack further tasks, and nothing else.
@@ -201,7 +132,7 @@ class VipService:
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
         """Registers a container of this host on these networks; ``pid`` is one of its processes, 0 before it
         runs."""
-        wanted = _Client(frozenset(addrs), frozenset(network_ids), pid)
+        wanted = Client(frozenset(addrs), frozenset(network_ids), pid)
         known = self._clients.get(client_id)
         if known is not None and (known.addrs, known.networks) == (wanted.addrs, wanted.networks):
             if known.pid == pid:
@@ -339,10 +270,10 @@ class VipService:
     def _clients_on(self, network_sets: set[frozenset[str]]) -> set[str]:
         return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
 
-    def _jobs(self) -> list[_Job]:
+    def _jobs(self) -> list[Job]:
         """Returns the work for the containers that are due. Those that need none are no longer due."""
-        jobs: list[_Job] = []
-        is_same = _PairCache(operator.eq)
+        jobs: list[Job] = []
+        is_same = PairCache(operator.eq)
         for client_id in sorted(self._due):
             client = self._clients[client_id]
             want = self._wanted[client.networks]
@@ -352,7 +283,7 @@ class VipService:
                 self._due.remove(client_id)
                 self._on_loaded(client_id)
             else:
-                jobs.append(_Job(client_id, client, want, self._doubts))
+                jobs.append(Job(client_id, client, want, self._doubts))
         # Containers without a table come first, as their names wait for it.
         return sorted(jobs, key=lambda job: job.client.have is not None)
 
@@ -378,14 +309,14 @@ class VipService:
             self._due.add(client_id)
             self._passes.wake()
 
-    async def _in_thread(self, batch: Sequence[_Job], there: frozenset[str]) -> None:
+    async def _in_thread(self, batch: Sequence[Job], there: frozenset[str]) -> None:
         """Carries out a batch. Returns once it is in effect, while the thread still closes the sockets."""
         closing = ExitStack()
-        await self._thread.run(lambda: _carry_out(batch, there, closing, self._starts.settle), closing.close)
+        await self._thread.run(lambda: carry_out(batch, there, closing, self._starts.settle), closing.close)
 
-    def _take(self, job: _Job) -> None:
+    def _take(self, job: Job) -> None:
         client = job.client
-        if (job.error and not client.complaint) or (job.flows_error and client.stale == _NO_FLOWS):
+        if (job.error and not client.complaint) or (job.flows_error and client.stale == NO_FLOWS):
             # What fails for the first time shall not wait as long as what keeps failing.
             self._backoff.reset()
             self._failed_again.set()
@@ -396,7 +327,7 @@ class VipService:
         if job.flows_error:
             client.stale = job.withdrawn or frozenset(job.want), job.lost
         elif not job.error:
-            client.stale = _NO_FLOWS
+            client.stale = NO_FLOWS
         if self._clients.get(job.client_id) is not client:
             return  # the container was removed meanwhile
         if client.is_settled:
@@ -417,69 +348,3 @@ class VipService:
     def _count(self) -> None:
         self._tables.set(sum(1 for client in self._clients.values() if client.have))
         self._failing.set(sum(1 for client in self._clients.values() if client.complaint))
-
-
-def _carry_out(
-    batch: Sequence[_Job], there: frozenset[str], closing: ExitStack, settle: Callable[[str], None]
-) -> None:
-    """Changes every table of a batch, then forgets the flows that the changes make stale. Runs in the worker
-    thread. ``there`` are the addresses of all tasks that run or are ending; ``settle`` waits for what is being
-    loaded for the start of a container."""
-    changes = VipMessages()
-    losses = _PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, there)))
-    for job in batch:
-        job.namespace, job.have, job.quiet_at = job.client.namespace, job.client.have, job.client.quiet_at
-        if job.namespace is None:
-            settle(job.client_id)
-        try:
-            _bring(job, changes, losses, closing)
-        except NamespaceGone:
-            job.have = job.want  # the container's end will be reported; nothing is left to do here
-        except OverlayError as exc:
-            job.have, job.error = None, str(exc)
-        except Exception as exc:
-            # A container's root may put anything into its namespace, which must not affect the other containers.
-            log.exception("a container's virtual IPs cannot be read", task=job.client_id)
-            job.have, job.error = None, f"unexpected: {exc!r}"[:200]
-    for job in batch:
-        try:
-            _forget_flows(job, closing)
-        except NamespaceGone:
-            continue
-        except OverlayError as exc:
-            job.flows_error = str(exc)
-
-
-def _bring(
-    job: _Job,
-    changes: VipMessages,
-    losses: _PairCache[tuple[frozenset[str], frozenset[str]]],
-    closing: ExitStack,
-) -> None:
-    client = job.client
-    if job.namespace is None:
-        job.namespace = Namespace.of_process(client.pid, client.addrs)
-    if not client.known and not (client.have is not None and job.namespace.still_holds(client.have)):
-        seen = job.namespace.read()
-        job.repaired = client.have is not None and not client.complaint and seen != client.have
-        job.have = job.seen = seen
-    job.withdrawn, job.lost = client.stale
-    if (job.have or {}) != job.want or job.namespace.is_misshapen:
-        withdrawn_vips, lost = losses(job.have or {}, job.want)
-        job.withdrawn, job.lost = job.withdrawn | withdrawn_vips, job.lost | lost
-        job.recreated = job.namespace.bring(job.want, job.have, changes, closing)
-        # Then the table was not as it was left: somebody else has changed it.
-        job.repaired |= job.recreated and job.have is not None and not client.complaint
-        job.have = job.want
-
-
-def _forget_flows(job: _Job, closing: ExitStack) -> None:
-    if job.namespace is None or job.error:
-        return
-    if job.recreated:
-        job.quiet_at = None
-        job.namespace.forget_early(job.want, closing)
-    if job.withdrawn:
-        # Stays None, which means unknown, if this fails.
-        before, job.quiet_at = job.quiet_at, None
-        job.quiet_at = job.namespace.forget_stale(job.withdrawn, job.lost, job.want, before, closing)

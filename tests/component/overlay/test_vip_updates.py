@@ -9,7 +9,7 @@ from support.vips import VIP, state
 from support.virtual_clock import VirtualClock
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.vips import service as vips
+from pyswarm.overlay.vips import batch
 from pyswarm.overlay.vips.plan import VipTable
 from pyswarm.overlay.vips.service import VipService
 
@@ -52,7 +52,7 @@ class Table:
 @pytest.fixture
 def table(monkeypatch: pytest.MonkeyPatch) -> Table:
     made = Table()
-    monkeypatch.setattr(vips, "Namespace", made)
+    monkeypatch.setattr(batch, "Namespace", made)
     return made
 
 
