@@ -53,8 +53,9 @@ class NameUpdates:
     async def _pass(self) -> None:
         if (state := self._desired.state) is None:
             return
+        away = self._desired.away
         await self._forwarding.make_entries(state)
-        await self._vips.apply(state)
+        await self._vips.apply(state, away.values())
         self._names.update(state)
         if self._order.named(state):
             self._forwarding.withdraw()

@@ -24,7 +24,7 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.etcd.model import OverlayState, endpoint_name
+from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
@@ -90,6 +90,9 @@ class VipService:
         self._doubts = 0
         self._flows_complaint = ""
         self._state: OverlayState | None = None
+        #: Network and address of the tasks of lost hosts: now, and at the last pass.
+        self._away: set[tuple[str, str]] = set()
+        self._away_before: set[tuple[str, str]] = set()
         self._starts = EarlyLoader(self._loaded_early)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wanted: dict[frozenset[str], VipTable] = {}
@@ -154,10 +157,11 @@ class VipService:
         self._clients.pop(client_id, None)
         self._due.discard(client_id)
 
-    async def apply(self, state: OverlayState) -> None:
+    async def apply(self, state: OverlayState, away: Iterable[EndpointEntry] = ()) -> None:
         """Brings all tables to this state, and returns once every virtual IP leads to tasks that are ready in it.
-        Further tasks may follow later."""
+        Further tasks may follow later. ``away`` are the tasks of lost hosts, which the state lacks."""
         self._state = state
+        self._away = {(endpoint.network_id, endpoint.addr) for endpoint in away}
         await self._pass()
 
     def resync(self) -> None:
@@ -212,6 +216,7 @@ class VipService:
             if state is None or not self._thread.started:
                 return
             self._follow(state)
+            self._note_losses()
             self._expect()
             self._add_in_time()
             jobs = self._jobs()
@@ -250,6 +255,16 @@ class VipService:
             else:
                 self._behind.discard(networks)
                 self._due |= self._clients_on({networks})
+
+    def _note_losses(self) -> None:
+        """Has the connections to newly lost tasks forgotten. No table need change for that: a task leaves them
+        already while its host is suspect, or when it is told to stop."""
+        lost, self._away_before = self._away - self._away_before, self._away
+        for client_id, client in self._clients.items() if lost else ():
+            if addrs := {addr for network_id, addr in lost if network_id in client.networks}:
+                vips, ended = client.stale
+                client.stale = vips.union(self._wanted[client.networks]), ended | addrs
+                self._due.add(client_id)
 
     def _add_in_time(self) -> None:
         """Has the tables that lack further tasks follow now, or after the pause that is due."""

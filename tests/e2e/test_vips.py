@@ -262,7 +262,10 @@ print(connected)
 
 
 @pytest.mark.long
-def test_no_connection_fails_once_the_loss_of_a_node_is_known(cluster: Cluster, network: str) -> None:
+@pytest.mark.parametrize("hangs_first", [False, True])
+def test_no_connection_fails_once_the_loss_of_a_node_is_known(
+    cluster: Cluster, network: str, hangs_first: bool, request: pytest.FixtureRequest
+) -> None:
     """A new connection from a port that was used before must not be sent to the lost task."""
     create(cluster, "web", network, 8, *SERVER)
     client = create(cluster, "client", network, 1, *SLEEPER)[0]
@@ -275,6 +278,14 @@ def test_no_connection_fails_once_the_loss_of_a_node_is_known(cluster: Cluster, 
         return int(cluster.lab.sh(cluster.ask, *nsenter, virtual_ip(cluster, "web")).stdout)
 
     wait_until(lambda: connected() == 200, 20, "every connection comes about")
+    if hangs_first:
+        chain = "chain input { type filter hook input priority -10; udp dport 4789 drop; }"
+        cluster.lab.sh(lost, "nft", f"table ip hung {{ {chain}; }}")
+        request.addfinalizer(partial(cluster.lab.sh, lost, "nft", "delete table ip hung"))
+        assert connected() < 200
+        cluster.lab.kill(lost, "daemon", "STOP")
+        request.addfinalizer(partial(cluster.lab.kill, lost, "daemon", "CONT"))
+        wait_until(lambda: cluster.node_state(lost) == "disconnected", 20, "the node is suspect")
     cluster.lab.cut(lost)
     connected()  # some are led to the lost host, at least at first
     wait_until(

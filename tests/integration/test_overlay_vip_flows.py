@@ -67,7 +67,10 @@ def silence(container: Container, addr: str) -> None:
         )
 
 
-async def test_a_new_connection_from_the_same_port_avoids_a_lost_task(container: Container) -> None:
+@pytest.mark.parametrize("was_suspect", [False, True])
+async def test_a_new_connection_from_the_same_port_avoids_a_lost_task(
+    container: Container, was_suspect: bool
+) -> None:
     """A busy client reuses its ports while the kernel still remembers unanswered connections."""
     service = await started(container, ADDRS[0])
 
@@ -84,7 +87,9 @@ async def test_a_new_connection_from_the_same_port_avoids_a_lost_task(container:
         with container.server(ADDRS[1]):
             with pytest.raises(TimeoutError):
                 await asyncio.to_thread(connect, 0.3)
-            await service.apply(state(ADDRS[1], ending=()))
+            if was_suspect:
+                await service.apply(state(ADDRS[1]))
+            await service.apply(state(ADDRS[1], ending=()), state(ADDRS[0], ending=()).endpoints.values())
             assert await asyncio.to_thread(connect, 5) == ADDRS[1]
     finally:
         await service.stop()

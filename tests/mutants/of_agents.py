@@ -154,6 +154,14 @@ MUTANTS: tuple[Mutant, ...] = (
         f"{_VIPS}::test_flows_that_could_not_be_forgotten_are_tried_again_each_time",
     ),
     safeguard(
+        "suspect-flows-stay",
+        "connections to a lost host's task are forgotten, although it had left the tables before",
+        "VipService._pass",
+        "self._note_losses()",
+        "pass",
+        f"{_VIPS}::test_a_task_that_is_lost_after_it_has_left_the_table_causes_one_search",
+    ),
+    safeguard(
         "one-off-starts-unattached",
         "the container of compose run starts only once its client has attached",
         "next_step",

@@ -22,7 +22,7 @@ class Parts(VirtualClock):
     async def make_entries(self, _state: OverlayState) -> None:
         """They exist."""
 
-    async def apply(self, state: OverlayState) -> None:
+    async def apply(self, state: OverlayState, _away: object) -> None:
         self.named.append(state)
 
     def update(self, _state: OverlayState) -> None:

@@ -145,6 +145,19 @@ async def test_flows_that_could_not_be_forgotten_are_tried_again_each_time(
         await eventually(lambda: table.searches == 1, "they are searched again")
 
 
+async def test_a_task_that_is_lost_after_it_has_left_the_table_causes_one_search(
+    service: VipService, table: Table
+) -> None:
+    await service.apply(state(*TASKS[:3], ending=()))
+    await service.apply(state(TASKS[0], ending=TASKS[1:3]))
+    table.searches = 0
+    await service.apply(state(TASKS[0], ending=TASKS[2:3]))
+    assert table.searches == 0, "a task that stops closes its connections itself"
+    for _ in range(2):
+        await service.apply(state(TASKS[0], ending=()), state(TASKS[2], ending=()).endpoints.values())
+    assert table.searches == 1
+
+
 async def test_a_container_that_starts_or_ends_does_not_have_the_others_looked_at(
     table: Table, clock: VirtualClock
 ) -> None:
