@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import itertools
+import logging
 import socket
 import ssl
 import subprocess
@@ -95,18 +96,32 @@ class InTurn(AbstractResolver):
         pass
 
 
-def test_socket_io_works_with_three_replicas_through_all_hosts(cluster: Cluster) -> None:
+def test_socket_io_works_with_three_replicas_through_all_hosts(
+    cluster: Cluster, caplog: pytest.LogCaptureFixture
+) -> None:
     lab = cluster.lab
     python_service(cluster, "chat", echo_socketio, "--domain=chat.test", "--domain-sticky")
     root = swarm_root(cluster)
-    HttpsClient(lab, "chat.test", root).wait_served(cluster.hosts, "/socket.io/?EIO=4&transport=polling")
+    site = HttpsClient(lab, "chat.test", root)
+    site.wait_served(cluster.hosts)
+    # A host that does not know a cookie's task yet would choose another.
+    wait_until(
+        lambda: all(len({site.get(host).text for _ in range(6)}) == 3 for host in cluster.hosts),
+        60,
+        "each host leads to all tasks",
+    )
+    # Only the client's log says which request has failed.
+    caplog.set_level(logging.INFO, __name__)
+    log = logging.getLogger(__name__)
 
     async def chat(*transports: str) -> str:
         """Returns the task that has answered."""
         resolver, tls = InTurn([lab.ip(host) for host in cluster.hosts]), ssl.create_default_context(cadata=root)
         connector = aiohttp.TCPConnector(resolver=resolver, ssl=tls, use_dns_cache=False, force_close=True)
         async with aiohttp.ClientSession(connector=connector) as session:
-            client = socketio.AsyncClient(http_session=session, reconnection=False, handle_sigint=False)
+            client = socketio.AsyncClient(
+                http_session=session, reconnection=False, handle_sigint=False, engineio_logger=log
+            )
             await client.connect("https://chat.test", transports=list(transports), wait_timeout=30)
             answers = [await client.call("echo", number, timeout=30) for number in range(8)]
             assert client.transport() == transports[-1]
