@@ -50,8 +50,9 @@ def _call(url: str, method: str, path: str) -> tuple[int, str]:
         connection.close()
 
 
-def _is_check_due(url: str, container: str) -> bool:
-    """Whether a health check runs, or is about to. Each begins an interval after the end of the last."""
+def _is_check_due(url: str, container: str, unpaused_s: float) -> bool:
+    """Whether a health check runs, or is about to. Each begins an interval after the end of the last, or of a
+    pause."""
     with suppress(
         *_ENGINE_ERRORS, KeyError, TypeError, ValueError
     ):  # no check, or the pause will report the error
@@ -59,20 +60,20 @@ def _is_check_due(url: str, container: str) -> bool:
         checks = found["State"]["Health"]["Log"]
         last_s = datetime.fromisoformat(checks[-1]["End"] if checks else found["State"]["StartedAt"]).timestamp()
         interval_s: float = (found["Config"]["Healthcheck"].get("Interval") or _DEFAULT_CHECK_INTERVAL_NS) / 10**9
-        return time.time() > last_s + interval_s - min(_CHECK_MARGIN_S, interval_s / 2)
+        return time.time() > max(last_s, unpaused_s) + interval_s - min(_CHECK_MARGIN_S, interval_s / 2)
     return False
 
 
-def _pause(url: str, containers: list[str]) -> str:
-    """Returns the first error, or nothing if all are paused."""
-    for container in containers:
+def _pause(url: str, containers: list[str]) -> tuple[list[str], str]:
+    """Returns the containers that were paused, and the error of the next one if those are not all."""
+    for count, container in enumerate(containers):
         try:
             status, text = _call(url, "POST", f"/containers/{container}/pause")
         except _ENGINE_ERRORS as exc:
-            return f"cannot pause container {container[:12]}: {exc}"
+            status, text = 0, str(exc)
         if status != 204:
-            return f"cannot pause container {container[:12]}: {text.strip()}"
-    return ""
+            return containers[:count], f"cannot pause container {container[:12]}: {text.strip()}"
+    return containers, ""
 
 
 def _is_released(timeout_s: float) -> bool:
@@ -84,20 +85,23 @@ def _is_released(timeout_s: float) -> bool:
 
 def _hold(url: str, containers: list[str], max_s: float) -> int | str:
     last_attempt_s, wait_s = time.monotonic() + _MAX_DELAY_S, 0.0
+    unpaused_s = dict.fromkeys(containers, 0.0)
     while not _is_released(wait_s):
         may_wait = time.monotonic() < last_attempt_s
         # An engine that pauses a container while it starts a health check cannot unpause it until the check times
         # out, after 30 s by default.
-        if may_wait and any(_is_check_due(url, container) for container in containers):
+        if may_wait and any(_is_check_due(url, each, unpaused_s[each]) for each in containers):
             wait_s = _CHECK_POLL_S
             continue
         deadline_s = time.monotonic() + max_s
-        if not (error := _pause(url, containers)):
+        paused, error = _pause(url, containers)
+        if not error:
             os.write(1, b"paused\n")
             return 0 if _is_released(deadline_s - time.monotonic()) else EXIT_TIMEOUT
         # All run until the next attempt, so that no pause is longer than allowed.
-        if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, each) for each in containers)):
+        if not (may_wait and _FREEZE_FAILED in error and all(_unpause(url, each) for each in paused)):
             return error
+        unpaused_s |= dict.fromkeys(paused, time.time())
         wait_s = _RETRY_INTERVAL_S
     return 0
 
