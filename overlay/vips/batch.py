@@ -21,7 +21,7 @@ NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
 class Client(msgspec.Struct):
     """A container. ``known``: ``have`` is what its table holds (None: it has no table); ``quiet_at``: see
     ``Namespace.forget_stale``; ``stale``: virtual IPs, and addresses of ended tasks, whose flows could not be
-    forgotten yet."""
+    forgotten yet; ``away``: the tasks of lost hosts that have been put there."""
 
     addrs: frozenset[str]
     networks: frozenset[str]
@@ -31,6 +31,7 @@ class Client(msgspec.Struct):
     have: VipTable | None = None
     quiet_at: int | None = None
     stale: tuple[frozenset[str], frozenset[str]] = NO_FLOWS
+    away: frozenset[tuple[str, str]] = frozenset()
     complaint: str = ""
 
     @property

@@ -24,7 +24,7 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.pace import Pace
 from pyswarm.common.types import Finding
-from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, endpoint_name
+from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, endpoint_name
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
@@ -90,9 +90,10 @@ class VipService:
         self._doubts = 0
         self._flows_complaint = ""
         self._state: OverlayState | None = None
-        #: Network and address of the tasks of lost hosts: now, and at the last pass.
-        self._away: set[tuple[str, str]] = set()
-        self._away_before: set[tuple[str, str]] = set()
+        #: Network and address of the tasks of lost hosts.
+        self._away: frozenset[tuple[str, str]] = frozenset()
+        #: The addresses of tasks that ran at the last pass but were not ready, as on a suspect host.
+        self._unready: dict[EndpointKey, str] = {}
         self._starts = EarlyLoader(self._loaded_early)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wanted: dict[frozenset[str], VipTable] = {}
@@ -161,7 +162,7 @@ class VipService:
         """Brings all tables to this state, and returns once every virtual IP leads to tasks that are ready in it.
         Further tasks may follow later. ``away`` are the tasks of lost hosts, which the state lacks."""
         self._state = state
-        self._away = {(endpoint.network_id, endpoint.addr) for endpoint in away}
+        self._away = frozenset((endpoint.network_id, endpoint.addr) for endpoint in away)
         await self._pass()
 
     def resync(self) -> None:
@@ -216,7 +217,7 @@ class VipService:
             if state is None or not self._thread.started:
                 return
             self._follow(state)
-            self._note_losses()
+            self._note_losses(state)
             self._expect()
             self._add_in_time()
             jobs = self._jobs()
@@ -256,11 +257,13 @@ class VipService:
                 self._behind.discard(networks)
                 self._due |= self._clients_on({networks})
 
-    def _note_losses(self) -> None:
+    def _note_losses(self, state: OverlayState) -> None:
         """Has the connections to newly lost tasks forgotten. No table need change for that: a task leaves them
         already while its host is suspect, or when it is told to stop."""
-        lost, self._away_before = self._away - self._away_before, self._away
-        for client_id, client in self._clients.items() if lost else ():
+        vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
+        self._unready = {key: each.addr for key, each in state.endpoints.items() if each.started is True}
+        for client_id, client in self._clients.items():
+            lost, client.away = vanished | (self._away - client.away), self._away
             if addrs := {addr for network_id, addr in lost if network_id in client.networks}:
                 vips, ended = client.stale
                 client.stale = vips.union(self._wanted[client.networks]), ended | addrs

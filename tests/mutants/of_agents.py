@@ -157,7 +157,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "suspect-flows-stay",
         "connections to a lost host's task are forgotten, although it had left the tables before",
         "VipService._pass",
-        "self._note_losses()",
+        "self._note_losses(state)",
         "pass",
         f"{_VIPS}::test_a_task_that_is_lost_after_it_has_left_the_table_causes_one_search",
     ),

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Collection
 from typing import Self
 
 import pytest
+from msgspec.structs import replace
 from support.managers import eventually
 from support.vips import VIP, state
 from support.virtual_clock import VirtualClock
@@ -155,6 +156,27 @@ async def test_a_task_that_is_lost_after_it_has_left_the_table_causes_one_search
     assert table.searches == 0, "a task that stops closes its connections itself"
     for _ in range(2):
         await service.apply(state(TASKS[0], ending=()), state(TASKS[2], ending=()).endpoints.values())
+    assert table.searches == 1
+
+
+async def test_the_removal_of_a_suspect_node_causes_a_search(service: VipService, table: Table) -> None:
+    suspect = state(TASKS[0], ending=TASKS[1:2])
+    suspect.endpoints["app", TASKS[1]] = replace(suspect.endpoints["app", TASKS[1]], started=True)
+    await service.apply(suspect)
+    assert table.searches == 0
+    await service.apply(state(TASKS[0], ending=()))
+    assert table.searches == 1
+
+
+async def test_a_restarted_daemon_searches_the_containers_that_it_finds_after_a_loss(
+    service: VipService, table: Table
+) -> None:
+    after, away = state(TASKS[0], ending=()), state(TASKS[1], ending=()).endpoints.values()
+    service.forget_client("c")
+    table.held = {VIP: TASKS[:1]}
+    await service.apply(after, away)
+    service.set_client("c", [CLIENT], ["app"], pid=1)
+    await service.apply(after, away)
     assert table.searches == 1
 
 
