@@ -19,7 +19,7 @@ from pyswarm.common.types import Object, ServiceSpec, Since
 T = TypeVar("T", bound=Object)
 
 #: The newest format that this release reads.
-NEWEST_FORMAT = 5
+NEWEST_FORMAT = 6
 
 #: MessagePack never uses this byte, so a reader that does not know its meaning here fails.
 _MARK = b"\xc1"

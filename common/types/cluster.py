@@ -129,7 +129,11 @@ class Cluster(Object, frozen=True):
     #: The newest format that every manager was seen to read, from format 3 on. Storing it raises the store's
     #: format, so that a manager that is down later blocks no change.
     manager_format: Annotated[
-        int, Since(3), Since(4, when=lambda number: number >= 4), Since(5, when=lambda number: number >= 5)
+        int,
+        Since(3),
+        Since(4, when=lambda number: number >= 4),
+        Since(5, when=lambda number: number >= 5),
+        Since(6, when=lambda number: number >= 6),
     ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()

@@ -10,13 +10,15 @@ import subprocess
 import sys
 import tarfile
 import tempfile
+from contextlib import ExitStack
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
 from releases import RELEASES, Release  # noqa: E402
-from support import stored_data  # noqa: E402
+from support import conda_forge, stored_data  # noqa: E402
+from support.bind import KEY, ZONE, bind  # noqa: E402
 from support.lab import Lab  # noqa: E402
 
 STACK = """
@@ -61,6 +63,23 @@ services:
   idle: {<<: *server, image: busybox}
 volumes: {pages: {}}
 """
+#: A project that Docker Compose runs first, with what format 5 added: a host's paths, a backup set and a cache.
+MOVED_PROJECT = """
+name: blog
+services:
+  db:
+    image: busybox
+    command: sh -c 'echo one >/data/file; echo two >/log/file; exec httpd -f'
+    stop_grace_period: 1s
+    restart: unless-stopped
+    environment: {RELEASE: "${RELEASE:-1}"}
+    volumes: ["data:/data", "/srv/blog-log:/log", "/srv/blog-thumbnails:/thumbnails"]
+    secrets: [password]
+    ports: ["127.0.0.1:8090:80"]
+    labels: {pyswarm.path./thumbnails: cache=true}
+volumes: {data: {}}
+secrets: {password: {file: first}}
+"""
 #: Snapshots are frequent at first, so that the later changes are only in the journal.
 COMMANDS = """
 pyswarm swarm init --snapshot-interval 10
@@ -92,22 +111,49 @@ pyswarm compose -f compose.yaml up
 pyswarm compose -f compose.yaml stop idle
 pyswarm backup verify "$(pyswarm volume backup --max-pause 5s wiki_pages | tail -1)"
 """,
+    5: f"""
+DOCKER_HOST=$ENGINE "$DOCKER_COMPOSE" -f moved.yaml up -d --pull never
+pyswarm compose -f moved.yaml up --move-in --yes
+RELEASE=2 pyswarm compose -f moved.yaml up --force-recreate
+pyswarm compose -f moved.yaml backup
+pyswarm notify add ops http://127.0.0.1:9/hook
+pyswarm secret create dns-key dns.key
+pyswarm domain zone add {ZONE} --provider rfc2136 --server "$DNS_SERVER" --secret dns-key
+pyswarm service update -q --domain-add www.{ZONE} ledger
+""",
 }
 BACKUP = "pyswarm swarm backup --passphrase-file passphrase data/swarm.backup"
+#: The files that the commands read.
+FILES = {
+    "stack.yml": STACK,
+    "compose.yaml": PROJECT,
+    "moved.yaml": MOVED_PROJECT,
+    "first": "one",
+    "second": "two",
+    "dns.key": KEY,
+    "passphrase": stored_data.PASSPHRASE,
+}
+TIMEOUT_S = 300.0
 
 
 def record(release: Release, work: Path) -> None:
     """Writes the release's files into ``work/data``."""
     data = work / "data"
     data.mkdir()
-    files = {"stack.yml": STACK, "compose.yaml": PROJECT, "first": "one", "second": "two"}
-    for name, text in {**files, "passphrase": stored_data.PASSPHRASE}.items():
+    for name, text in FILES.items():
         (work / name).write_text(text)
-    with Lab("reco") as lab, release.daemons():
+    with Lab("reco") as lab, release.daemons(), ExitStack() as servers:
         lab.up(2)
+        dns = servers.enter_context(bind(work / "bind", lab.ip("h1"), lab.netns("h1")))
+        variables = (
+            f"DOCKER_COMPOSE={conda_forge.program('docker-compose')}",
+            f"ENGINE=unix://{lab.engine('h1')}",
+            f"DNS_SERVER={dns.server}",
+        )
 
         def run(script: str, host: str = "h1") -> str:
-            return lab.sh(host, "sh", "-ec", f"cd {work}; PATH={release.program('')}:$PATH\n{script}").stdout
+            script = f"cd {work}; PATH={release.program('')}:$PATH\n{script}"
+            return lab.sh(host, "env", *variables, "sh", "-ec", script, timeout_s=TIMEOUT_S).stdout
 
         run(COMMANDS)
         run(run("pyswarm swarm join-token worker").splitlines()[2].strip(), "h2")

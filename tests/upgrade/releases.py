@@ -60,5 +60,6 @@ RELEASES = {
         Release("0.2", "6417bb25", 2),
         Release("0.3", "49c65a0d", 3),
         Release("0.4", "9ef7cb9a", 4),
+        Release("0.5", "0b206c9c", 5),
     )
 }
