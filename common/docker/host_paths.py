@@ -8,6 +8,8 @@ import posixpath
 from collections.abc import Iterable
 from pathlib import PurePosixPath
 
+from pyswarm.common.docker.recorded_paths import is_within
+
 _WITHOUT_DATA = ("/dev", "/proc", "/run", "/sys", "/var/run", "/etc/localtime", "/etc/timezone", "/lib/modules")
 #: By their parents.
 _SYSTEM_NAMES = {
@@ -42,12 +44,13 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
         ("the system", _SYSTEM),
         ("Docker Engine", _ENGINE),
         ("pyswarm", _PYSWARM),
-        ("Docker Engine or pyswarm", own),
+        ("Docker Engine or pyswarm", [str(PurePosixPath(directory)) for directory in own]),
     ):
-        for directory in map(PurePosixPath, directories):
-            if path.is_relative_to(directory):
+        # The leader asks this for every mount, and pathlib would take a millisecond for these comparisons.
+        for directory in directories:
+            if is_within(source, directory):
                 return f"belongs to {owner}"
-            if directory.is_relative_to(path):
+            if is_within(directory, source):
                 return f"contains directories of {owner}"
     return _why_part_of_a_home(path, (*_HOMES, *homes))
 

@@ -10,9 +10,12 @@ from typing import Any
 
 import msgspec
 
+from fuzz.recorded import VERSIONS, recorded_commands, recorded_store
 from fuzz.target import Target, scratch
 from pyswarm.common.backups import swarm_file as backup_file
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
 from pyswarm.common.errors import NewerRelease
+from pyswarm.common.types import Cluster
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.manager.consensus.raft import RaftStorageError, records, snapshots
 from pyswarm.manager.consensus.raft.disk import Disk
@@ -32,9 +35,10 @@ def golden(*names: str) -> list[bytes]:
 
 @cache
 def objects() -> list[fmt.Stored]:
-    """The whole objects in the golden files, and an operation, which has no file."""
+    """Returns the whole objects in the golden files, an operation, and a cluster of the newest format."""
     spec = OperationSpec(kind="backup", name="h1/data", labels={"a": "b"}, volumes=("v",), is_for_deployment=True)
     found: list[fmt.Stored] = [Operation(id="o", spec=spec, data=b"\x80", stops=("v",), warnings=("w",))]
+    found.append(Cluster(id="c", manager_format=NEWEST_FORMAT))
     for data, kind in product(golden(*sorted(path.name for path in GOLDEN.glob("*.hex"))), fmt.KINDS):
         # The files do not name their kinds. Another kind refuses an object, or drops some of its fields.
         with suppress(msgspec.DecodeError):
@@ -51,25 +55,33 @@ def _has_fields_of(value: Any, original: Any) -> bool:
     return all(key in value and _has_fields_of(value[key], each) for key, each in original.items())
 
 
+@cache
 def entries() -> list[bytes]:
-    """The golden entries, and one that creates each object."""
-    changes = (
-        fmt.ObjectChange("create", fmt.kind_of(one), one.id, obj=fmt.encode_object(one)) for one in objects()
-    )
-    encoded = (fmt.encode_record(fmt.TransactionRecord("r", (change,))) for change in changes)
+    """Returns entries of every format: golden and recorded entries, and an entry that creates each object."""
     written = golden(*sorted(path.name for path in GOLDEN.glob("entry_*.hex")))
-    return _in_halves(written, [fmt.encode_entry([record], fmt.SCHEMA) for record in encoded])
+    single = []
+    for stored in objects():
+        change = fmt.ObjectChange("create", fmt.kind_of(stored), stored.id, obj=fmt.encode_object(stored))
+        record = fmt.encode_record(fmt.TransactionRecord("r", (change,)))
+        single.append(fmt.encode_entry([record], format_of(stored)))
+    for version in VERSIONS:
+        single += recorded_commands(version)
+    return _in_halves(written, single)
 
 
+@cache
 def states() -> list[bytes]:
-    """The golden snapshot, and one with each object."""
-    tables = ({fmt.kind_of(stored): {stored.id: stored}} for stored in objects())
-    made = [b"".join(fmt.snapshot_pieces(1, each, (), fmt.SCHEMA)) for each in tables]
-    return _in_halves(golden("snapshot_v1.hex"), made)
+    """Returns snapshots of every format: the whole store of each release, and a snapshot with each object."""
+    whole = golden("snapshot_v1.hex") + [recorded_store(version).snapshot()() for version in VERSIONS]
+    single = []
+    for stored in objects():
+        tables = {fmt.kind_of(stored): {stored.id: stored}}
+        single.append(b"".join(fmt.snapshot_pieces(1, tables, (), format_of(stored))))
+    return whole + single
 
 
 def _in_halves(few: list[bytes], many: list[bytes]) -> list[bytes]:
-    """All seeds are chosen equally often, and only the few have objects that refer to each other."""
+    """Repeats ``few`` until they are half of the seeds. Only they create objects that refer to each other."""
     return few * (len(many) // len(few)) + many
 
 

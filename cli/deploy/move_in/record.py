@@ -66,12 +66,16 @@ def load_move(client: Client, project: str) -> Move | None:
     """The project's record, if it has one. Raises CliError."""
     if (config := _config(client, project)) is None:
         return None
+    return decode_move(base64.b64decode(config["Spec"]["Data"]), config["Spec"]["Name"], project)
+
+
+def decode_move(data: bytes, config_name: str, project: str) -> Move:
+    """Returns the record that a config holds. Raises CliError if the config is damaged."""
     try:
-        return msgspec.json.decode(base64.b64decode(config["Spec"]["Data"]), type=Move)
-    except msgspec.DecodeError as exc:
-        name = config["Spec"]["Name"]
+        return msgspec.json.decode(data, type=Move)
+    except (msgspec.DecodeError, UnicodeDecodeError) as exc:
         raise CliError(
-            f"the config {name}, which says where {project} has its data, cannot be read: {exc}"
+            f"the config {config_name}, which says where {project} has its data, cannot be read: {exc}"
         ) from exc
 
 

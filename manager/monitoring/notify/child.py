@@ -82,7 +82,11 @@ def _notify(order: Order) -> str:
     logger.addHandler(logging.StreamHandler(logged))
     logger.setLevel(logging.DEBUG)
     asset = apprise.AppriseAsset(app_id="pyswarm", app_desc="pyswarm", async_mode=False)
-    if (service := apprise.Apprise.instantiate(order.url, asset)) is None:
+    try:
+        service = apprise.Apprise.instantiate(order.url, asset)
+    except Exception:  # noqa: BLE001 - each service parses its own URLs, and some raise anything for a bad URL
+        service = None
+    if service is None:
         return _INVALID
     if order.action == "check":
         return ""

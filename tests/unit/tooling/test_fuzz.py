@@ -4,6 +4,9 @@ import pytest
 from fuzz.checks import findings, tried
 from fuzz.targets import TARGETS
 
+from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.manager.consensus.state.entry import schema_of
+
 
 @pytest.mark.parametrize("name", TARGETS)
 def test_good_inputs_are_taken(name: str) -> None:
@@ -16,6 +19,18 @@ def test_good_inputs_are_taken(name: str) -> None:
 def test_damaged_inputs_are_refused_or_taken(name: str) -> None:
     found = list(findings(name, seed=1, numbers=range(60 * TARGETS[name].share)))
     assert not found, f"{found[0].what}\n{found[0].trace}\n{found[0].data[:2000]!r}"
+
+
+@pytest.mark.parametrize("name", ["entry", "snapshot"])
+def test_the_seeds_of_the_store_have_every_format(name: str) -> None:
+    assert {schema_of(data) for data in TARGETS[name].seeds()} == set(range(1, NEWEST_FORMAT + 1))
+
+
+@pytest.mark.parametrize(
+    ("name", "data"), [("notification-url", b"tgram://123456789:#ops/-1001"), ("move", b'{"node_id": "\x9c"}')]
+)
+def test_inputs_that_once_raised_are_refused(name: str, data: bytes) -> None:
+    assert tried(name, data) is None
 
 
 def test_what_no_parser_may_do_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
