@@ -6,7 +6,7 @@ export PATH := $(CURDIR)/.lab/bin:$(PATH)
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: demo demo-down test test-e2e test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 setup:
 	@deploy/setup.sh
@@ -24,10 +24,14 @@ demo-down:
 # Tests run side by side in WORKERS processes: more than there are processors, as most of them wait most of the time.
 WORKERS ?= 4
 test: setup
-	@$(PY) -m pytest tests -m "not long" -n $(WORKERS) --dist loadgroup
+	@$(PY) -m pytest tests -m "not long and (main_job or not e2e)" -n $(WORKERS) --dist loadgroup
 
-# make test-long [PART="https soak"] [PART=tests/e2e/test_ports.py]: all that `make test` leaves out. Without PART,
-# the parts that have not passed at this commit.
+# Each feature's main story on real hosts. `make test` has only the end-to-end tests of the main job.
+test-e2e: setup
+	@$(PY) -m pytest tests/e2e -m "not long and e2e and not main_job" -n $(WORKERS) --dist loadgroup
+
+# make test-long [PART="https soak"] [PART=tests/e2e/test_ports.py]: all that CI leaves out. Without PART, the
+# parts that have not passed at this commit.
 test-long: setup
 	@$(PY) tests/long/run.py --workers $(WORKERS) $(PART)
 

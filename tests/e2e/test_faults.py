@@ -9,7 +9,7 @@ from support.cluster import Cluster
 from support.deadline import Deadline
 from support.env import wait_until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.main_job]
 
 SERVER = ("busybox:latest", "httpd", "-f", "-p", "80", "-h", "/www")
 

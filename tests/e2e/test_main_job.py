@@ -7,7 +7,7 @@ from support.capture import capture, read_until
 from support.cluster import Cluster
 from support.env import wait_until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.main_job]
 
 
 def create_web(cluster: Cluster, name: str, network: str, replicas: int, *options: str) -> str:

@@ -7,6 +7,8 @@ import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
+pytestmark = pytest.mark.e2e
+
 #: It ends on SIGTERM at once.
 RUNS = ("busybox:latest", "sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
 #: For a few tasks, on a machine that does other things as well.

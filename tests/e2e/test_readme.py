@@ -17,7 +17,7 @@ from support.laptop import Laptop, ssh_access
 from support.pages import ROOT, commands, section
 from support.runbook import commands_of, missing_lines
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.main_job]
 
 README = ROOT / "README.md"
 TOKEN = "SWMTKN-1-..."

@@ -19,6 +19,8 @@ from support.image_registry import (
     set_password,
 )
 
+pytestmark = pytest.mark.e2e
+
 IMAGE = "busybox:latest"
 RUNS = ("sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
 TIMEOUT_S = 90.0

@@ -11,6 +11,8 @@ from support.env import wait_until
 from support.outside import Outside
 from support.requester import TIMEOUT_S, Requester
 
+pytestmark = pytest.mark.e2e
+
 PORT = 8088
 #: Connections that each of the four clients has at a time. A task's server (busybox) lets ten wait to be accepted.
 #: With more, the kernel drops the first packets of some, which clients repeat after a second.

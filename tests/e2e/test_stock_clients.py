@@ -19,6 +19,8 @@ from support.image_registry import ADDRESS, PASSWORD, client_folder, image_regis
 
 from pyswarm.agent.network.networks import GRACE_S
 
+pytestmark = pytest.mark.e2e
+
 #: It ends on SIGTERM at once.
 RUNS = ("sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait")
 IMAGE = "busybox:latest"

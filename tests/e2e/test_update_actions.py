@@ -8,6 +8,8 @@ import pytest
 from support.cluster import Cluster
 from support.env import wait_until
 
+pytestmark = pytest.mark.e2e
+
 #: It ends on SIGTERM at once.
 RUNS = ["sh", "-c", "trap 'exit 0' TERM; sleep 3600 & wait"]
 FAILS = ["sh", "-c", "exit 3"]
