@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from fuzz.recorded import VERSIONS, recorded_commands, recorded_store
+from fuzz.recorded import VERSIONS, recorded_store
 from fuzz.target import Target, scratch
 from pyswarm.common.backups import swarm_file as backup_file
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT, format_of
@@ -35,7 +35,7 @@ def golden(*names: str) -> list[bytes]:
 
 @cache
 def objects() -> list[fmt.Stored]:
-    """Returns the whole objects in the golden files, an operation, and a cluster of the newest format."""
+    """Returns the objects in the golden files and in each release's recorded store, and some that are in neither."""
     spec = OperationSpec(kind="backup", name="h1/data", labels={"a": "b"}, volumes=("v",), is_for_deployment=True)
     found: list[fmt.Stored] = [Operation(id="o", spec=spec, data=b"\x80", stops=("v",), warnings=("w",))]
     found.append(Cluster(id="c", manager_format=NEWEST_FORMAT))
@@ -45,6 +45,9 @@ def objects() -> list[fmt.Stored]:
             stored = fmt.decode_object(kind, msgspec.Raw(data))
             if _has_fields_of(msgspec.msgpack.decode(fmt.encode_object(stored)), msgspec.msgpack.decode(data)):
                 found.append(stored)
+    for version in VERSIONS:
+        for table in recorded_store(version).view.tables.values():
+            found += table.copy().values()
     assert {fmt.kind_of(stored) for stored in found} == fmt.KINDS.keys()
     return found
 
@@ -57,15 +60,13 @@ def _has_fields_of(value: Any, original: Any) -> bool:
 
 @cache
 def entries() -> list[bytes]:
-    """Returns entries of every format: golden and recorded entries, and an entry that creates each object."""
+    """Returns entries of every format: the golden entries, and an entry that creates each object."""
     written = golden(*sorted(path.name for path in GOLDEN.glob("entry_*.hex")))
     single = []
     for stored in objects():
         change = fmt.ObjectChange("create", fmt.kind_of(stored), stored.id, obj=fmt.encode_object(stored))
         record = fmt.encode_record(fmt.TransactionRecord("r", (change,)))
         single.append(fmt.encode_entry([record], format_of(stored)))
-    for version in VERSIONS:
-        single += recorded_commands(version)
     return _in_halves(written, single)
 
 

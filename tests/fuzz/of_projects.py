@@ -16,6 +16,7 @@ from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.deploy.move_in.record import decode_move
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
 from pyswarm.common.docker.recorded_paths import PathUse, decode_paths, encode_paths
 from pyswarm.common.errors import InvalidArgument, PyswarmError
@@ -109,7 +110,7 @@ def roll_back(data: bytes) -> None:
     """Puts a deployment into the recorded store, and plans the rollbacks to it with and without the data."""
     try:
         deployment = msgspec.msgpack.decode(data, type=Deployment)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except UNREADABLE_DATA:
         return  # the target "entry" checks how the store refuses it
     # The leader records only the specs of services that it has accepted.
     for spec in deployment.spec.services:

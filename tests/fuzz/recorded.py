@@ -5,7 +5,7 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from pyswarm.manager.consensus.raft.saved import SavedLog, read_log
+from pyswarm.manager.consensus.raft.saved import read_log
 from pyswarm.manager.consensus.state.machine import Machine
 
 _GOLDEN = Path(__file__).parent.parent / "golden"
@@ -13,21 +13,11 @@ VERSIONS = sorted(path.name.removeprefix("release_").removesuffix(".tar.gz") for
 
 
 @cache
-def _recorded_log(version: str) -> SavedLog:
-    with tempfile.TemporaryDirectory() as directory:
-        subprocess.run(["tar", "-x", "-C", directory, "-f", _GOLDEN / f"release_{version}.tar.gz"], check=True)
-        return read_log(Path(directory, "raft"))
-
-
-def recorded_commands(version: str) -> list[bytes]:
-    """Returns the entries in a release's journal."""
-    return [command for _, command in _recorded_log(version).commands]
-
-
-@cache
 def recorded_store(version: str) -> Machine:
     """Returns a release's store after the last entry of its journal. Callers must not change the store."""
-    log = _recorded_log(version)
+    with tempfile.TemporaryDirectory() as directory:
+        subprocess.run(["tar", "-x", "-C", directory, "-f", _GOLDEN / f"release_{version}.tar.gz"], check=True)
+        log = read_log(Path(directory, "raft"))
     assert log.state is not None
     machine = Machine()
     machine.restore(log.state, log.base)

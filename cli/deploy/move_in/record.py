@@ -14,6 +14,7 @@ from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
 
 _MAX_NAME_CHARS = 64
@@ -73,7 +74,7 @@ def decode_move(data: bytes, config_name: str, project: str) -> Move:
     """Returns the record that a config holds. Raises CliError if the config is damaged."""
     try:
         return msgspec.json.decode(data, type=Move)
-    except (msgspec.DecodeError, UnicodeDecodeError) as exc:
+    except UNREADABLE_DATA as exc:
         raise CliError(
             f"the config {config_name}, which says where {project} has its data, cannot be read: {exc}"
         ) from exc

@@ -10,7 +10,7 @@ from support.simulated.host import Data, Host
 from support.simulated.jobs import Job
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.common.compatibility.formats import NEWEST_FORMAT
+from pyswarm.common.compatibility import features
 from pyswarm.common.types import NodeAvailability
 from pyswarm.common.types.backup import CheckOrder, CopyResult
 from pyswarm.common.types.node import VolumeSpace
@@ -241,7 +241,7 @@ def test_a_forced_removal_names_the_backups_that_go_with_the_node(world: World) 
 
 
 def test_nothing_is_copied_until_all_managers_are_upgraded(world: World) -> None:
-    with mock.patch.object(world.store, "can_store", lambda number: number < NEWEST_FORMAT):
+    with mock.patch.object(world.store, "can_store", lambda number: number < features.BACKUP_COPIES):
         backed_up(world, deployed(world), (1,))
         world.wait(90)
         (store,) = holders(world, (1,))
