@@ -35,7 +35,7 @@ def golden(*names: str) -> list[bytes]:
 
 @cache
 def objects() -> list[fmt.Stored]:
-    """Returns the objects in the golden files and in each release's recorded store, and some that are in neither."""
+    """Returns the objects in the golden files and in the recorded stores, and some that are in neither."""
     spec = OperationSpec(kind="backup", name="h1/data", labels={"a": "b"}, volumes=("v",), is_for_deployment=True)
     found: list[fmt.Stored] = [Operation(id="o", spec=spec, data=b"\x80", stops=("v",), warnings=("w",))]
     found.append(Cluster(id="c", manager_format=NEWEST_FORMAT))
