@@ -24,7 +24,8 @@ from pyswarm.cli.api.http import (
     TooLarge,
     WriteBody,
 )
-from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.api.unsupported import is_swarm_too_old, is_unknown_route
+from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm, Unsupported
 from pyswarm.cli.shared.interruption import CHANGES
 from pyswarm.common.errors import ERROR_HEADER, Leaderless, NotAManager, SwarmLocked
 from pyswarm.common.text import one_line
@@ -108,7 +109,7 @@ class Client:
         registry_auth: str = "",
     ) -> Any:
         """Sends a request; returns the answer's decoded JSON, or None without a body. A ``body`` of bytes is sent
-        unchanged. Raises DaemonError and NoDaemon."""
+        unchanged. Raises NoDaemon and DaemonError, which is Unsupported if the swarm's release is too old."""
         url = f"/v{API_VERSION}{path}" + (f"?{urlencode(query)}" if query else "")
         raw = isinstance(body, bytes)
         kind = "application/octet-stream" if raw else "application/json"
@@ -195,15 +196,24 @@ class Client:
             raise DaemonError(reply.status, text.decode(errors="replace").strip()) from exc
         if reply.status >= 400:
             message = value.get("message") if isinstance(value, dict) else None
-            if (reply.status, message) == (404, "page not found"):
-                release = server.split()[0].replace("/", " ")
-                message = f"{release} at {self.host} does not support this command: upgrade that host"
-            code = reply.headers.get(ERROR_HEADER.lower(), "")
-            if code == SwarmLocked.code:
-                # The API has Docker's text, which names Docker's command.
-                message = f"the swarm is locked at {self.host}: run 'pyswarm swarm unlock' on that manager"
-            raise DaemonError(reply.status, message or f"HTTP status {reply.status}", code)
+            raise self._error_of(reply, message or f"HTTP status {reply.status}")
         return value
+
+    def _error_of(self, reply: Reply, message: str) -> DaemonError:
+        """Returns the error to raise for a reply of pyswarm whose status is 400 or above."""
+        code = reply.headers.get(ERROR_HEADER.lower(), "")
+        if is_unknown_route(reply.status, message, code):
+            release = reply.headers["server"].split()[0].replace("/", " ")
+            return Unsupported(
+                f"{release} at {self.host} does not support this command: upgrade that host, for example with "
+                "'pyswarm swarm upgrade'"
+            )
+        if is_swarm_too_old(message, code):
+            return Unsupported(message, code)
+        if code == SwarmLocked.code:
+            # The API has Docker's text, which names Docker's command.
+            message = f"the swarm is locked at {self.host}: run 'pyswarm swarm unlock' on that manager"
+        return DaemonError(reply.status, message, code)
 
     def _somebody_else(self, name: str) -> NotPyswarm:
         remedy = "set PYSWARM_HOST to the socket of pyswarmd, or unset DOCKER_HOST"

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.deploy.stack.deployment import StackFile
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.specs.file_versions import newest_version
-from pyswarm.common.errors import FailedPrecondition
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
@@ -59,9 +58,7 @@ def compare_contents(client: Client, stack: str, files: list[StackFile], service
     versions: dict[FileKey, int | None] = dict.fromkeys(file.key for file in files)
     try:
         changed, rebuilt = _ask_leader(client, existing, sorted(services))
-    except DaemonError as exc:
-        if exc.status != 404 and exc.code != FailedPrecondition.code:
-            raise
+    except Unsupported:
         # A manager of release 0.2, which takes no new build without --force-recreate either.
         return Contents(versions, set(), set(), is_certain=False)
     kept = [file for file in existing if file.key not in changed]

@@ -2,10 +2,11 @@
 
 import time
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.shared.output import warn
 from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.images import arrival_state
@@ -14,8 +15,6 @@ from pyswarm.common.text import escaped
 _POLL_S = 0.5
 #: Without progress. An engine reports none while it saves, pulls or unpacks an image.
 STALL_TIMEOUT_S = 300.0
-#: The user is no admin, or the managers have an earlier release.
-_NOT_OFFERED = (403, 404, 501)
 
 
 def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
@@ -26,8 +25,11 @@ def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
     while True:
         try:
             copies = client.post("/pyswarm/images/copies", {"Services": service_names})["Copies"]
+        except Unsupported:
+            return  # Releases before 0.4 keep no second copies.
         except DaemonError as exc:
-            if exc.status not in _NOT_OFFERED:
+            # Only admins may ask.
+            if exc.status != HTTPStatus.FORBIDDEN:
                 warn(None, [escaped(f"cannot tell whether the images are on a second host: {exc}")])
             return
         before, coming = coming, {_title(copy): copy for copy in copies if copy["State"] == "coming"}

@@ -9,10 +9,9 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.dependencies import dependencies_of, in_groups
 from pyswarm.cli.deploy.snapshot import Snapshot, poll_snapshot, take_snapshot
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.cli.tasks.states import has_ended, is_live, is_stopped, rank, state_of
-from pyswarm.common.errors import FailedPrecondition
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -24,19 +23,9 @@ _DEFAULT_GRACE_NS = 10 * _SECOND_NS
 _REPORT_S = 60.0
 
 
-class NotUpgraded(CliError):
-    """A manager or node of release 0.3 cannot do what was asked."""
-
-
 def request(client: Client, service: Service, verb: str, **query: str) -> None:
-    """Sends ``stop``, ``start``, ``signal`` or ``pull`` for a service. Raises NotUpgraded."""
-    try:
-        warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
-    except DaemonError as exc:
-        # A 404 without a code is that for an unknown path.
-        if exc.code == FailedPrecondition.code or (exc.status == 404 and not exc.code):
-            raise NotUpgraded(f"this needs pyswarm 0.4, which 'pyswarm swarm upgrade' installs: {exc}") from exc
-        raise
+    """Sends ``stop``, ``start``, ``signal`` or ``pull`` for a service. Raises Unsupported before release 0.4."""
+    warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
 
 def progress(snapshot: Snapshot, tasks: Iterable[Task], word: str) -> None:
@@ -88,7 +77,7 @@ def stop_before_removal(client: Client, stack: str, names: Collection[str] | Non
         return
     try:
         stop_services(client, stack, before, names, timeout_s)
-    except NotUpgraded as exc:
+    except Unsupported as exc:
         if timeout_s is not None:
             raise
         warn(None, [f"the services end at once, not in the reverse order of depends_on: {exc}"])

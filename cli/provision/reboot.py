@@ -24,7 +24,7 @@ from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
-from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, UsageError
+from pyswarm.cli.shared.errors import CliError, Detached, Unsupported, UsageError
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
 from pyswarm.cli.shared.units import parse_duration, parse_time
@@ -291,12 +291,10 @@ class _Reboot:
         return self._if_supported(lambda: self._manager.get("/pyswarm/zones")) or []
 
     def _if_supported(self, ask: Callable[[], T]) -> T | None:
-        """Release 0.4 has neither zones nor notifications."""
+        """Returns the answer, or None from releases before 0.5, which have neither zones nor notifications."""
         try:
             return self._ask(ask)
-        except DaemonError as exc:
-            if exc.status not in (404, 501):
-                raise
+        except Unsupported:
             return None
 
     def _ask(self, ask: Callable[[], T]) -> T:

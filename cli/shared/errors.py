@@ -1,5 +1,7 @@
 """Errors that end a command, with one line on stderr and an exit code."""
 
+from http import HTTPStatus
+
 from pyswarm.common.text import escaped
 
 
@@ -30,6 +32,16 @@ class DaemonError(CliError):
         super().__init__(message)
         self.status = status
         self.code = code
+
+
+class Unsupported(DaemonError):
+    """The manager, or another host that the request needs, runs a release that is too old for the request.
+
+    The status is 501 whatever the daemon sent, so that no caller takes an unknown route for a missing object.
+    """
+
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(HTTPStatus.NOT_IMPLEMENTED, message, code)
 
 
 class NoDaemon(CliError):

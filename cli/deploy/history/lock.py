@@ -10,9 +10,8 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import note
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 
 #: A fifth of ``LOCK_TIMEOUT_S``, so that a lock outlasts an election.
@@ -33,29 +32,6 @@ class Lock(NamedTuple):
 def project_path(project: str, rest: str) -> str:
     """The path of one of a project's endpoints."""
     return f"/pyswarm/projects/{quote(project, safe='')}/{rest}"
-
-
-def is_unsupported(error: DaemonError) -> bool:
-    """Whether the manager, or the leader, does not know the request."""
-    return (error.status == 404 and not error.code) or error.code == FailedPrecondition.code
-
-
-def ask_project(client: Client, project: str, rest: str, **query: str) -> Any:
-    """Reads one of a project's endpoints."""
-    with requiring_upgrade():
-        return client.get(project_path(project, rest), **query)
-
-
-@contextmanager
-def requiring_upgrade() -> Iterator[None]:
-    """Says what to do if the manager's release lacks a project's endpoint."""
-    try:
-        yield
-    except DaemonError as exc:
-        # A 404 without a code is that for an unknown path.
-        if exc.status == 404 and not exc.code:
-            raise CliError("this needs pyswarm 0.5, which 'pyswarm swarm upgrade' installs") from exc
-        raise
 
 
 def machine_name() -> str:
@@ -99,10 +75,8 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
 
     try:
         answer, shown = ask(), ""
-    except DaemonError as exc:
-        if is_unsupported(exc):
-            return None
-        raise
+    except Unsupported:
+        return None
     while holder := answer["Holder"]:
         if holder != shown:
             note(f"Waiting for {holder}")

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.deploy.history.lock import Lock, ask_project, machine_name, project_path
+from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
 
@@ -21,7 +21,7 @@ def repeated(send: Callable[[], T]) -> T:
 
 def deployments(client: Client, project: str) -> list[Any]:
     """The project's history, the oldest first."""
-    return list(ask_project(client, project, "deployments"))
+    return list(client.get(project_path(project, "deployments")))
 
 
 class Recorder:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import Lock, ask_project, project_path
+from pyswarm.cli.deploy.history.lock import Lock, project_path
 from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.snapshot import poll_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, difference_line, differences
@@ -18,7 +18,7 @@ from pyswarm.common.types.deployment import RollbackPlan, ServiceStep
 
 def plan_rollback(client: Client, project: str, number: int, *, with_data: bool) -> RollbackPlan:
     """Raises CliError for a rollback that would be refused. ``number`` 0 is the last healthy deployment."""
-    answer = ask_project(client, project, "rollback", number=str(number), data=str(int(with_data)))
+    answer = client.get(project_path(project, "rollback"), number=str(number), data=str(int(with_data)))
     return msgspec.convert(answer, RollbackPlan)
 
 

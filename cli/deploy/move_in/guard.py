@@ -15,7 +15,7 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
 from pyswarm.cli.deploy.stack.takeover import Takeover
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.databases import database_at
@@ -93,10 +93,8 @@ def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> N
 def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
     try:
         return foreign_hosts(client, query)
-    except DaemonError as exc:
-        if exc.status != HTTPStatus.NOT_FOUND:
-            raise
-        return []  # a manager of release 0.4
+    except Unsupported:
+        return []  # Releases before 0.5 cannot look for the containers of Docker Compose.
 
 
 def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) -> None:

@@ -12,7 +12,7 @@ _EVERYTHING = ForeignQuery()
 
 
 def foreign_hosts(client: Client, query: ForeignQuery = _EVERYTHING) -> list[ForeignHost]:
-    """All nodes, by name. Raises DaemonError, with the status 404 if the manager runs an earlier release."""
+    """Returns all nodes, sorted by name. Raises Unsupported if the manager runs a release before 0.5."""
     found = msgspec.convert(client.post("/pyswarm/stacks/foreign", msgspec.to_builtins(query)), list[ForeignHost])
     return sorted(found, key=lambda host: host.hostname)
 

@@ -2,7 +2,6 @@
 
 import posixpath
 from collections.abc import Iterator, Mapping, Sequence
-from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
@@ -17,7 +16,7 @@ from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
 from pyswarm.cli.deploy.move_in.mounts import Matched, declared_by, file_references, match_mounts, portable_of
 from pyswarm.cli.deploy.move_in.old_project import old_bridge, old_container
 from pyswarm.cli.deploy.move_in.record import Move, load_move
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (
     COMPOSE_DIRECTORY_LABEL,
@@ -57,9 +56,7 @@ def survey(client: Client, project: Project) -> Survey | Move:
         raise CliError("--move-in needs the role admin, as it stops and removes containers of a host")
     try:
         hosts = foreign_hosts(client)
-    except DaemonError as exc:
-        if exc.status != HTTPStatus.NOT_FOUND:
-            raise
+    except Unsupported as exc:
         raise CliError(_UPGRADE) from exc
     earlier = load_move(client, project.name)
     found = {host.id: own for host in hosts if (own := [c for c in host.containers if c.project == project.name])}

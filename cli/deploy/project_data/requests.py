@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import project_path, requiring_upgrade
+from pyswarm.cli.deploy.history.lock import project_path
 from pyswarm.cli.shared.output import note, truncated_id
 from pyswarm.cli.shared.units import ago
 from pyswarm.common.text import escaped
@@ -19,8 +19,7 @@ def ask(client: Client, project: str, verb: str, body: Any, until_s: float = mat
     """Asks again while a backup is in progress, until the monotonic time ``until_s``."""
     told = ""
     while True:
-        with requiring_upgrade():
-            answer = client.post(project_path(project, verb), body, **query)
+        answer = client.post(project_path(project, verb), body, **query)
         if not (running := answer.get("WaitsFor")) or time.monotonic() >= until_s:
             return answer
         if running != told:

@@ -6,6 +6,7 @@ import base64
 import shlex
 import time
 from collections.abc import Callable
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from urllib.parse import quote
 
@@ -14,7 +15,7 @@ from pyswarm.cli.api.stack_objects import failed, listed, remove_services, swarm
 from pyswarm.cli.deploy.stack.order import in_order
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.stack.takeover import Spec, Takeover
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import emit, fail_with, warn
 from pyswarm.cli.specs.digests import unless_spread
@@ -199,8 +200,13 @@ class Deployment:
         }
         try:
             refused = self._client.post("/pyswarm/stacks/check", stack)
-        except DaemonError:
+        except Unsupported:
             return
+        except DaemonError as exc:
+            # The whole stack may be too large for one request, although each of its parts fits.
+            if exc.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE):
+                return
+            raise
         if refused:
             step = "update" if refused["Name"] in self.services else "create"
             raise CliError(f"failed to {step} {refused['Kind']} {refused['Name']}: {refused['Message']}")

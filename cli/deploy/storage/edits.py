@@ -18,7 +18,7 @@ from pyswarm.cli.deploy.storage import baseline as rules
 from pyswarm.cli.deploy.storage.baseline import Baseline, Decision
 from pyswarm.cli.deploy.storage.scan import Scan, scan
 from pyswarm.cli.deploy.storage.seeding import changes_archive, upload_pieces
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended
@@ -86,11 +86,13 @@ class Editor:
             return Edits(directory, [])
         try:
             info = self._info(directory)
+        except Unsupported:
+            return _unsent(directory, "the managers run an earlier release of pyswarm")
         except DaemonError as exc:
-            if exc.status not in (400, 404, 501):
+            # The volume is missing, or several hosts have a volume of that name.
+            if exc.status not in (400, 404):
                 raise
-            is_old = exc.status != 400 and "no such volume" not in str(exc)
-            return _unsent(directory, "the managers run an earlier release of pyswarm" if is_old else str(exc))
+            return _unsent(directory, str(exc))
         if info.is_outdated:
             return _unsent(directory, f"{info.hostname} or a manager runs an earlier release of pyswarm")
         try:

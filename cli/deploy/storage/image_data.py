@@ -10,7 +10,7 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.storage.moved_volumes import container_of, mounts_of, of_source, written_mounts
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
@@ -69,12 +69,7 @@ def _replaced(spec: Json, present: Json, volumes: Sequence[Volume]) -> Iterator[
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
     until_s, was_used = time.monotonic() + _REMOVAL_TIMEOUT_S, True
     while True:
-        try:
-            volumes = client.get("/pyswarm/volumes")["Volumes"]
-        except DaemonError as exc:
-            if exc.status not in (404, 501):
-                raise
-            return []  # such a release keeps no volumes of images
+        volumes = client.get("/pyswarm/volumes")["Volumes"]
         found = [volume for volume, _ in _unrecorded(volumes, new)]
         if not found or not was_used or time.monotonic() > until_s:
             return volumes

@@ -31,7 +31,7 @@ from pyswarm.cli.deploy.storage.choice import (
 )
 from pyswarm.cli.deploy.storage.host_paths import HostPaths, PathsOnHost, left_out_notice
 from pyswarm.cli.deploy.storage.recording import Recording
-from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, encode_paths
 from pyswarm.common.types.hosts import PathDetails
@@ -152,9 +152,7 @@ class _Placement:
         query = {"Placements": [{"Constraints": self._constraints(name)} for name in names], "Paths": paths}
         try:
             nodes = self._client.post(_HOSTS, query)
-        except DaemonError as exc:
-            if exc.status not in (404, 501):
-                raise
+        except Unsupported as exc:
             if needy := next(filter(self._needs_host, groups), None):
                 who = ", ".join(needy.services)
                 raise CliError(f"{who}: the mounts need a newer release of pyswarm: upgrade the swarm") from exc

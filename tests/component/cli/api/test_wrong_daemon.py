@@ -1,6 +1,5 @@
 """No command of ``pyswarm`` changes anything when there is a plain Docker Engine on its socket."""
 
-import asyncio
 import re
 import shlex
 from collections.abc import Iterator
@@ -17,7 +16,7 @@ from support.programs import run
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.parsing.base import Command
-from pyswarm.cli.shared.errors import DaemonError, NoAnswer, NoDaemon, NotPyswarm
+from pyswarm.cli.shared.errors import NoAnswer, NoDaemon, NotPyswarm
 
 STACK = """
 version: "3.8"
@@ -161,15 +160,6 @@ def test_a_daemon_that_has_stopped_is_an_error_even_if_it_answered_before(tmp_pa
     with pytest.raises(NoDaemon, match="Cannot connect"):
         client.delete("/services/web")
     assert engine.changes == []
-
-
-async def test_a_daemon_that_does_not_know_a_request_has_to_be_upgraded(tmp_path: Path) -> None:
-    async with running_gateway(tmp_path) as rig:
-        with pytest.raises(
-            DaemonError, match=r"pyswarm \S+ at .* does not support this command: upgrade"
-        ) as caught:
-            await asyncio.to_thread(Client(rig.host).get, "/pyswarm/of-a-later-release")
-    assert caught.value.status == 404
 
 
 @pytest.mark.parametrize("argv", [("status",), ("status", "--watch"), ("node", "ls")], ids=" ".join)

@@ -11,7 +11,7 @@ import pytest
 from support.compose_swarm import ComposeSwarm, compose_swarm
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import Unsupported
 from pyswarm.cli.specs.digests import ImageResolver
 
 UP_TO_DATE = "Project app is up to date"
@@ -96,7 +96,7 @@ async def test_contents_count_as_changed_if_the_manager_cannot_compare_them(
 
     def as_release_0_2(client: Client, path: str, *args: Any, **kwargs: Any) -> Any:
         if path == "/pyswarm/stacks/compare":
-            raise DaemonError(404, "page not found")
+            raise Unsupported("upgrade that host")
         return post(client, path, *args, **kwargs)
 
     monkeypatch.setattr(Client, "post", as_release_0_2)

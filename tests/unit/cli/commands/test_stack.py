@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.specs.registry_auth import registry_auth
 
 STACK = """
@@ -67,8 +67,10 @@ class Daemon:
             return self._get(kind, rest[0] if rest else "", query or {})
         if path == "/pyswarm/stacks/check":
             self.checked = json.loads(json.dumps(body))
+            if error := self.refuse.get(f"{method} {path}"):
+                raise error
             if self.refusal is None:
-                raise DaemonError(404, "page not found")
+                raise Unsupported("upgrade that host")
             return self.refusal
         change = f"{method} {path}"
         self.changes.append(change)
@@ -205,6 +207,18 @@ def test_a_stack_with_a_service_that_would_be_refused_changes_nothing(daemon: Da
     daemon.refusal = {}
     done("deploy", "--prune", "-c", "s.yml", "app")
     assert "app_old" not in daemon.objects["services"]
+
+
+def test_a_stack_that_could_not_be_checked_changes_nothing(daemon: Daemon) -> None:
+    daemon.refuse["POST /pyswarm/stacks/check"] = DaemonError(404, "node h2 not found")
+    assert str(run("deploy", "-c", "s.yml", "app").exception) == "node h2 not found"
+    assert daemon.changes == []
+
+
+def test_a_stack_that_is_too_large_to_be_checked_at_once_is_deployed(daemon: Daemon) -> None:
+    daemon.refuse["POST /pyswarm/stacks/check"] = DaemonError(413, "Maximum request body size 4194304 exceeded")
+    done("deploy", "-c", "s.yml", "app")
+    assert "app_web" in daemon.objects["services"]
 
 
 def test_a_payload_that_is_too_large_is_refused_first(daemon: Daemon) -> None:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.deploy import image_copies
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, Unsupported
 
 COMING = {"Name": "app:1", "Hostname": "h2", "State": "coming", "Received": 0, "Total": 2000, "Error": ""}
 FAILED = {**COMING, "State": "failed", "Error": "its disk is full"}
@@ -41,4 +41,4 @@ def test_a_failed_or_stalled_copy_ends_the_wait(
 
 
 def test_an_earlier_manager_is_no_reason_to_warn(capsys: pytest.CaptureFixture[str]) -> None:
-    assert waited(capsys, DaemonError(404, "page not found")) == ("", "")
+    assert waited(capsys, Unsupported("upgrade that host")) == ("", "")
