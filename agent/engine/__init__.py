@@ -3,7 +3,6 @@
 from pyswarm.agent.engine.api import (
     NODE_LABEL,
     RELOADED,
-    TASK_LABEL,
     Attachment,
     ContainerInfo,
     Engine,
@@ -29,7 +28,6 @@ from pyswarm.agent.engine.imagestore import ImageStore, LocalImage
 __all__ = [
     "NODE_LABEL",
     "RELOADED",
-    "TASK_LABEL",
     "Attachment",
     "ContainerInfo",
     "DockerEngine",

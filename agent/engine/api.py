@@ -11,7 +11,6 @@ from pyswarm.common.types import NodeDescription, PortConfig, RegistryAuth, Task
 from pyswarm.overlay.api import LocalNetwork
 
 NODE_LABEL = "com.docker.swarm.node.id"
-TASK_LABEL = "com.docker.swarm.task.id"
 #: For registries that ask for no credentials.
 NO_AUTH = RegistryAuth()
 #: The action of the event that an engine sends after it has read its configuration again.
@@ -64,6 +63,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     id: str
     name: str
+    #: Empty unless pyswarm has made the container for a task.
     task_id: str
     #: A paused container counts as running.
     running: bool = False
@@ -143,8 +143,9 @@ class Engine(Protocol):
         """Pulls the image even if this host has one of that name. Raises NoSuchImage."""
         ...
 
-    async def ensure_network(self, network: LocalNetwork) -> None:
-        """Makes sure that a cluster network has its local bridge network. Raises NameConflict."""
+    async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
+        """Makes sure that a cluster network, which belongs to ``stack``, has its local bridge network. Raises
+        NameConflict if somebody else's network has the name."""
         ...
 
     async def remove_network(self, network_id: str) -> None:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from pyswarm.agent.engine.api import NODE_LABEL, TASK_LABEL, Attachment, FileMount
+from pyswarm.agent.engine.api import NODE_LABEL, Attachment, FileMount
 from pyswarm.agent.engine.endpoints import dns, endpoints, extra_hosts, network_mode, port_bindings
 from pyswarm.agent.engine.healthcheck import healthcheck_config
 from pyswarm.agent.engine.hostconfig import (
@@ -22,6 +22,7 @@ from pyswarm.common.docker.labels import (
     OURS_LABEL,
     PROJECT_LABEL,
     SERVICE_NAME_LABEL,
+    TASK_ID_LABEL,
     TASK_NAME_LABEL,
 )
 from pyswarm.common.docker.traefik import is_routed
@@ -39,7 +40,7 @@ def labels(task: Task) -> dict[str, str]:
         "com.docker.swarm.service.id": task.service_id,
         SERVICE_NAME_LABEL: task.service_name,
         "com.docker.swarm.task": "",
-        TASK_LABEL: task.id,
+        TASK_ID_LABEL: task.id,
         OURS_LABEL: "",
         TASK_NAME_LABEL: task.container_name,
     }

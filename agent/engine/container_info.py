@@ -1,17 +1,19 @@
 """Reads what the engine shows of a container."""
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Mapping, Set
 from datetime import datetime
 from typing import Any
 
 from aiodocker.containers import DockerContainer
 from msgspec.structs import replace
 
-from pyswarm.agent.engine.api import TASK_LABEL, ContainerInfo, ContainerMount
+from pyswarm.agent.engine.api import ContainerInfo, ContainerMount
 from pyswarm.agent.engine.endpoints import EGRESS, host_ports
 from pyswarm.agent.engine.healthcheck import failure_output, health_status
 from pyswarm.agent.engine.hostconfig import has_net_admin
 from pyswarm.common.docker.container_states import RUNNING_STATES
+from pyswarm.common.docker.foreign import container_name
+from pyswarm.common.docker.ownership import task_of_container
 
 _NEVER = "0001-01-01T00:00:00Z"
 
@@ -23,10 +25,11 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
     attached = network.get("Networks") or {}
     config = shown.get("Config") or {}
     check = config.get("Healthcheck") or {}
+    container = str(shown.get("Name", "")).lstrip("/")
     return ContainerInfo(
         id=str(shown.get("Id", "")),
-        name=str(shown.get("Name", "")).lstrip("/"),
-        task_id=str((config.get("Labels") or {}).get(TASK_LABEL, "")),
+        name=container,
+        task_id=task_of_container(container, config.get("Labels") or {}),
         running=bool(state.get("Running")),
         paused=bool(state.get("Paused")),
         # A failed start leaves the status "created" with an exit code and an error.
@@ -54,11 +57,11 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
 
 def info_of_listed(container: DockerContainer) -> ContainerInfo:
     """The container as the engine lists it, which is with fewer details."""
-    names: Sequence[str] = container["Names"] or ("",)
+    name = container_name(container["Names"])
     return ContainerInfo(
         id=container.id,
-        name=names[0].lstrip("/"),
-        task_id=str(container["Labels"].get(TASK_LABEL, "")),
+        name=name,
+        task_id=task_of_container(name, container["Labels"] or {}),
         running=container["State"] in RUNNING_STATES,
         paused=container["State"] == "paused",
         health="unhealthy" if "(unhealthy)" in container["Status"] else "",

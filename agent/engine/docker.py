@@ -20,7 +20,6 @@ from pyswarm.agent.engine.api import (
     NO_AUTH,
     NODE_LABEL,
     RELOADED,
-    TASK_LABEL,
     Attachment,
     ContainerInfo,
     EngineEvent,
@@ -60,6 +59,7 @@ from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL
+from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.errors import NotFound, Unavailable
 from pyswarm.common.nodes.engine_support import unsupported_message, with_lacking
 from pyswarm.common.types import NodeDescription, RegistryAuth, Task, VolumeInfo
@@ -143,9 +143,9 @@ class DockerEngine:
 
     # --- networks ---
 
-    async def ensure_network(self, network: LocalNetwork) -> None:
+    async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
         """Makes sure that a cluster network has its local bridge network."""
-        await self._networks.ensure(network)
+        await self._networks.ensure(network, stack)
 
     async def remove_network(self, network_id: str) -> None:
         """Removes the local network of a cluster network, if there is one."""
@@ -331,17 +331,19 @@ class DockerEngine:
 
     async def containers(self, node_id: str) -> Sequence[ContainerInfo]:
         """The containers of this node's tasks, found by label. The engine's list has no exit codes."""
-        return await self._listed(f"{NODE_LABEL}={node_id}", TASK_LABEL)
+        return await self._tasks_with_label(f"{NODE_LABEL}={node_id}")
 
     async def all_of_ours(self) -> Sequence[ContainerInfo]:
         """Every container that pyswarm made for a task of any node: on a host in no swarm, the leftovers."""
-        return await self._listed(OURS_LABEL, TASK_LABEL)
+        return await self._tasks_with_label(OURS_LABEL)
 
-    async def _listed(self, *labels: str) -> Sequence[ContainerInfo]:
-        filters = {"label": list(labels)}
+    async def _tasks_with_label(self, label: str) -> Sequence[ContainerInfo]:
+        filters = {"label": [label]}
         async with self._client.call("container_list"):
             found = await self._client.docker.containers.list(all=True, filters=json.dumps(filters))
-        return [without_pause(info_of_listed(container), self._paused_for_backup) for container in found]
+        return [
+            without_pause(info, self._paused_for_backup) for info in map(info_of_listed, found) if info.task_id
+        ]
 
     async def firewall_view(self) -> EngineView:
         """The containers and ports that the engine's iptables rules may name."""
@@ -467,7 +469,8 @@ def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
         return EngineEvent("", action)
     if event.get("Type") == "network":
         return EngineEvent("", action, str(about["container"])) if about.get("container") else None
-    task_id = str(about.get(TASK_LABEL, ""))
+    # The attributes are the container's labels and its name. A rename concerns the task that had the old name.
+    task_id = task_of_container(about.get("oldName") or about.get("name", ""), about)
     return (
         None
         if action == ("create" if task_id else "attach")

@@ -2,17 +2,21 @@
 
 import asyncio
 import ipaddress
+import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from aiodocker.networks import DockerNetwork
 
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
+from pyswarm.agent.engine.container_info import info_of_listed
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
+from pyswarm.common.docker.ownership import cluster_network_of, is_network_of_project, is_own_egress
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.text import abridged
 from pyswarm.overlay.api import EGRESS_DEVICE, LocalNetwork, bridge_network_options
 
 log = get_logger("engine")
@@ -29,36 +33,45 @@ class LocalNetworks:
         self._lock = asyncio.Lock()
         self._egress_seen = False
 
-    async def ensure(self, network: LocalNetwork) -> None:
-        """Makes sure that the network exists with exactly these settings. Removes an unused one of ours in its
-        way, or the unused one of its name that Docker Compose has left."""
+    async def ensure(self, network: LocalNetwork, stack: str) -> None:
+        """Makes sure that the network exists with exactly these settings. Removes an unused network of pyswarm
+        that is in its way, and an unused network of its name that Docker Compose has made for ``stack``."""
         async with self._lock:
             wanted = bridge_network_options(network)
             for shown in await self._list():
-                owner = (shown.get("Labels") or {}).get(NETWORK_LABEL)
+                owner = cluster_network_of(_labels(shown))
                 if owner == network.network_id and is_as_made(shown, network.name, wanted):
                     return
                 if owner == network.network_id or (owner and in_the_way(shown, network.name, wanted)):
                     log.info("removing an earlier network", network=shown["Name"], id=owner)
                     await self._delete(shown["Id"])
-                elif not owner and shown["Name"] == network.name and not await self._remove_left(shown):
-                    raise NameConflict(
-                        f"network {network.name}: the engine here has a network of its own with that name; "
-                        f"remove that with 'docker --host {self._client.url} network rm {network.name}'"
-                    )
+                elif not owner and shown["Name"] == network.name:
+                    await self._remove_left_by_compose(shown, stack)
             labels = {NETWORK_LABEL: network.network_id}
             await self._create({**wanted, "Name": network.name, "Labels": labels, "CheckDuplicate": True})
 
-    async def _remove_left(self, shown: Mapping[str, Any]) -> bool:
-        """Removes a network of Docker Compose, unless containers run on it. Returns whether it is gone."""
-        if COMPOSE_PROJECT_LABEL not in (shown.get("Labels") or {}):
-            return False
-        try:
-            await self._delete(shown["Id"])
-        except NetworkBusy:
-            return False
-        log.info("removed an unused network of Docker Compose", network=shown["Name"])
-        return True
+    async def _remove_left_by_compose(self, shown: Mapping[str, Any], project: str) -> None:
+        """Removes an unused network of that Compose project. Raises NameConflict for any other network."""
+        name = shown["Name"]
+        conflict = f"network {name}: the engine here has a network of its own with that name"
+        is_of_project = is_network_of_project(_labels(shown), project)
+        if containers := await self._foreign_containers(name):
+            remedy = "remove those containers" if is_of_project else "give one of the two networks another name"
+            raise NameConflict(f"{conflict}, which is used by {abridged(containers)}; {remedy}")
+        if not is_of_project:
+            raise NameConflict(
+                f"{conflict}; remove that with 'docker --host {self._client.url} network rm {name}'"
+            )
+        await self._delete(shown["Id"])
+        log.info("removed an unused network of Docker Compose", network=name)
+
+    async def _foreign_containers(self, name: str) -> list[str]:
+        """Returns the names of users' containers on a network. The engine itself protects only those that run."""
+        async with self._client.call("container_list"):
+            found = await self._client.docker.containers.list(all=True, filters=json.dumps({"network": [name]}))
+        # The filter also takes the name for the beginning of another network's ID.
+        connected = [container for container in found if name in (container["NetworkSettings"]["Networks"] or ())]
+        return sorted(info.name for info in map(info_of_listed, connected) if not info.task_id)
 
     async def ensure_egress(self, *, recreate: bool = False) -> None:
         """Makes sure that the network that leads out of the host exists. Containers do not see each other on it.
@@ -110,7 +123,7 @@ class LocalNetworks:
         """Removes the local network of a cluster network."""
         async with self._lock:
             for shown in await self._list():
-                if (shown.get("Labels") or {}).get(NETWORK_LABEL) == network_id:
+                if cluster_network_of(_labels(shown)) == network_id:
                     await self._delete(shown["Id"])
 
     async def remove_egress(self) -> None:
@@ -118,20 +131,22 @@ class LocalNetworks:
         async with self._lock:
             self._egress_seen = False
             for shown in await self._list():
-                if EGRESS_LABEL in (shown.get("Labels") or {}):
-                    try:
-                        await self._delete(shown["Id"])
-                    except NetworkBusy:
-                        log.info("keeping the egress network, as containers use it", network=shown["Name"])
+                if not is_own_egress(_labels(shown)):
+                    continue
+                if await self._foreign_containers(shown["Name"]):
+                    log.info("keeping the egress network, as containers use it", network=shown["Name"])
+                    continue
+                with suppress(NetworkBusy):  # a container was connected since the list
+                    await self._delete(shown["Id"])
 
     async def names(self) -> Sequence[str]:
         """The engine's names of the networks that stand for cluster networks."""
-        return [shown["Name"] for shown in await self._list() if NETWORK_LABEL in (shown.get("Labels") or {})]
+        return [shown["Name"] for shown in await self._list() if cluster_network_of(_labels(shown))]
 
     async def ids(self) -> Sequence[str]:
         """The ids of the cluster networks that have a local network here."""
-        labels = [(shown.get("Labels") or {}).get(NETWORK_LABEL) for shown in await self._list()]
-        return [label for label in labels if label]
+        owners = [cluster_network_of(_labels(shown)) for shown in await self._list()]
+        return [owner for owner in owners if owner]
 
     async def _list(self) -> Sequence[Mapping[str, Any]]:
         async with self._client.call("network_list"):
@@ -151,6 +166,10 @@ class LocalNetworks:
                 raise NetworkBusy(str(exc)) from exc
             if exc.status != 404:
                 raise
+
+
+def _labels(shown: Mapping[str, Any]) -> Mapping[str, str]:
+    return shown.get("Labels") or {}
 
 
 def _configs(described: Mapping[str, Any]) -> Sequence[Mapping[str, str]]:

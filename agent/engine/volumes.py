@@ -6,10 +6,12 @@ from urllib.parse import quote
 
 from aiodocker.volumes import DockerVolume
 
-from pyswarm.agent.engine.api import TASK_LABEL, PathUser
+from pyswarm.agent.engine.api import PathUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.common.docker.container_states import RUNNING_STATES
+from pyswarm.common.docker.foreign import container_name
 from pyswarm.common.docker.labels import VOLUME_LABEL
+from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
@@ -54,10 +56,10 @@ class EngineVolumes:
         return [
             PathUser(
                 container_id=container.id,
-                container_name=min(container["Names"] or [""], key=len).lstrip("/"),
+                container_name=container_name(container["Names"]),
                 path=normalized(path),
                 is_writable=bool(mount.get("RW")),
-                is_task=TASK_LABEL in (container["Labels"] or ()),
+                is_task=bool(task_of_container(container_name(container["Names"]), container["Labels"] or {})),
                 is_paused=container["State"] == "paused",
             )
             for container in containers

@@ -5,6 +5,7 @@ from collections.abc import Collection, Sequence
 
 from pyswarm.agent.engine import EngineError, ImageStore
 from pyswarm.agent.images.owned import OwnedImages, superseded
+from pyswarm.common.docker.image import source_tags_in
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 
@@ -56,9 +57,13 @@ class ImageCleanup:
                 log.info("cannot remove old build cache", reason=str(exc))
 
     async def trim_build_cache(self) -> None:
-        """Removes the oldest build cache until there is enough space."""
+        """Removes the oldest build cache until there is enough space, on a host where ``compose`` builds images.
+        On any other host, all of the cache is the user's."""
         for age_h in CACHE_AGES_H:
-            if not await is_low_on_space(self._store):
+            if not await is_low_on_space(self._store) or not await self._has_compose_builds():
                 return
             if freed_bytes := await self._store.prune_build_cache(age_h):
                 log.info("removed old build cache, as space is low", freed_bytes=freed_bytes)
+
+    async def _has_compose_builds(self) -> bool:
+        return any(source_tags_in(image.names) for image in await self._store.every())

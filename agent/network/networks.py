@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineError, EngineUnavailable
 from pyswarm.agent.network.dataplane import DataPlane, local
 from pyswarm.agent.network.overlay_clients import ClientInfo, OverlayClients
+from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -245,7 +246,9 @@ class JoinedNetworks:
 
     async def _put_in_place(self, network: LocalNetwork) -> None:
         self._begun.add(network.network_id)
-        await self._engine.ensure_network(network)
+        known = self._known.get(network.network_id)
+        stack = known.spec.labels.get(STACK_LABEL, "") if known is not None else ""
+        await self._engine.ensure_network(network, stack)
         await self._overlay.attach(network)
         self._in_place[network.network_id] = network
 

@@ -472,7 +472,15 @@ class TaskManager(TaskDriver):
         try:
             return await self._context.engine.inspect(self.task.container_name)
         except NoSuchContainer:
+            await self._end_renamed()
             return None
+
+    async def _end_renamed(self) -> None:
+        """Ends the task's container if a user has renamed it, or it would write to the volumes of the next task.
+        Under another name, only its recorded ID tells it from a user's container with the same labels."""
+        if (recorded := self.record.status.container_status) is not None and recorded.container_id:
+            await self._context.engine.stop(recorded.container_id, self.task.stop_grace_s)
+            await self._context.engine.remove(recorded.container_id)
 
     async def _fail(self, exc: PyswarmError) -> None:
         # It may quote a config that is not UTF-8, and such text could be neither stored nor reported.

@@ -1,19 +1,22 @@
 """The containers and networks of a host that pyswarm did not make, such as those of Docker Compose. Pure."""
 
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 
 from pyswarm.common.docker.container_states import RUNNING_STATES
-from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, OURS_LABEL, TASK_NAME_LABEL
+from pyswarm.common.docker.ownership import (
+    COMPOSE_PROJECT_LABEL,
+    is_own_network,
+    project_of_container,
+    task_of_container,
+)
 
-COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_SERVICE_LABEL = "com.docker.compose.service"
 COMPOSE_DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
 COMPOSE_NUMBER_LABEL = "com.docker.compose.container-number"
-COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
 
 
 class ForeignMount(msgspec.Struct, frozen=True, rename="pascal"):
@@ -39,7 +42,10 @@ class ForeignContainer(msgspec.Struct, frozen=True, rename="pascal"):
     @property
     def project(self) -> str:
         """The name of its project; empty unless Docker Compose has made it."""
-        return self.labels.get(COMPOSE_PROJECT_LABEL, "")
+        if not self.id:
+            # An operator gets neither the ID nor the other labels, so the gateway has decided already.
+            return self.labels.get(COMPOSE_PROJECT_LABEL, "")
+        return project_of_container(self.labels)
 
     @property
     def service(self) -> str:
@@ -97,13 +103,16 @@ class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
         return is_of_project or (container.is_running and bool(self.shared_by(container)))
 
 
+def container_name(names: Sequence[str] | None) -> str:
+    """Returns a container's own name among those that an engine lists. Links add names like ``/other/alias``."""
+    return min(names or [""], key=lambda name: name.count("/")).lstrip("/")
+
+
 def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
     """An entry of an engine's list of containers; None for a task's."""
     labels = listed.get("Labels") or {}
-    # Links add names of the form /other/alias.
-    name = min(listed.get("Names") or [""], key=lambda each: each.count("/")).lstrip("/")
-    # An image that was committed from a task's container passes its labels on to users' own containers.
-    if OURS_LABEL in labels and name == labels.get(TASK_NAME_LABEL):
+    name = container_name(listed.get("Names"))
+    if task_of_container(name, labels):
         return None
     mounts = tuple(
         ForeignMount(each["Type"], each.get("Name") or each["Source"], each["Destination"], each["RW"])
@@ -117,6 +126,6 @@ def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
 def foreign_network(listed: Mapping[str, Any]) -> ForeignNetwork | None:
     """An entry of an engine's list of networks; None for one that pyswarm has made."""
     labels = listed.get("Labels") or {}
-    if NETWORK_LABEL in labels or EGRESS_LABEL in labels:
+    if is_own_network(labels):
         return None
     return ForeignNetwork(listed["Id"], listed["Name"], listed["Driver"], labels)

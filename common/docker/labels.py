@@ -35,7 +35,8 @@ SCHEDULE_TIMEZONE_LABEL = "pyswarm.schedule.timezone"
 SCHEDULE_LABELS = (SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL)
 #: On a task's container. Docker's own swarm labels its containers too; this one tells which are pyswarm's.
 OURS_LABEL = "com.pyswarm.task"
-#: Likewise: its service's name, and its own.
+#: On a task's container: the task's ID, its service's name, and the container's own name.
+TASK_ID_LABEL = "com.docker.swarm.task.id"
 SERVICE_NAME_LABEL = "com.docker.swarm.service.name"
 TASK_NAME_LABEL = "com.docker.swarm.task.name"
 #: On the bridge that the engine has for a network of the cluster, with the network's id.

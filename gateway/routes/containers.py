@@ -13,7 +13,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
+from pyswarm.common.docker.labels import SERVICE_NAME_LABEL
+from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.errors import InvalidArgument, Unavailable
 from pyswarm.common.runtime.recent import remember
 from pyswarm.gateway.auth.rights import may_use_engine
@@ -84,8 +85,7 @@ async def start(request: web.Request) -> web.StreamResponse:
 
 def _require_no_stopped_task(container: Any) -> None:
     name, labels = container["Name"].lstrip("/"), container["Config"].get("Labels") or {}
-    # An image that was committed from a task's container passes these labels on to users' own containers.
-    if OURS_LABEL in labels and name == labels.get(TASK_NAME_LABEL) and not container["State"]["Running"]:
+    if task_of_container(name, labels) and not container["State"]["Running"]:
         service = labels[SERVICE_NAME_LABEL]
         raise EngineErrorResponse(
             409,

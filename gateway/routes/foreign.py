@@ -8,13 +8,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from pyswarm.common.docker.foreign import (
-    COMPOSE_PROJECT_LABEL,
     ForeignContainer,
     ForeignHost,
     ForeignQuery,
     foreign_container,
     foreign_network,
 )
+from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Node, User

@@ -11,7 +11,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, has_label
+from pyswarm.common.docker.labels import has_label
+from pyswarm.common.docker.ownership import is_own_network
 from pyswarm.common.errors import InvalidArgument, NotAManager, PyswarmError, Unavailable
 from pyswarm.common.values.moments import parse_moment
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
@@ -20,8 +21,6 @@ from pyswarm.gateway.engine import EngineErrorResponse
 from pyswarm.gateway.engine_networks import local_networks
 from pyswarm.proto.control.client import ControlClient
 
-#: Labels of the bridges that the agent manages.
-_AGENTS_LABELS = (NETWORK_LABEL, EGRESS_LABEL)
 _UNUSED = "?filters=" + quote('{"dangling":["true"]}')
 
 
@@ -45,7 +44,7 @@ async def _of_host(backend: Backend, wanted: dict[str, list[str]], before_s: flo
         labels = network.get("Labels") or {}
         if (
             network.get("ConfigOnly")
-            or any(label in labels for label in _AGENTS_LABELS)
+            or is_own_network(labels)
             or not _has_labels(labels, wanted)
             or float(parse_moment(network["Created"], 0)) > before_s
         ):

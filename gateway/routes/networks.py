@@ -13,8 +13,8 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.labels import NETWORK_LABEL, STACK_LABEL
+from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -152,7 +152,7 @@ async def is_engines(backend: Backend, spec: NetworkSpec) -> bool:
     cluster's. One that Docker Compose has made for the same project does not, as the agent replaces it."""
     named = (n for n in await _local_if_any(backend) if n["Name"] == spec.name and not standing_for(n))
     stack = spec.labels.get(STACK_LABEL, "")
-    return any(not stack or (n.get("Labels") or {}).get(COMPOSE_PROJECT_LABEL) != stack for n in named)
+    return any(not is_network_of_project(n.get("Labels") or {}, stack) for n in named)
 
 
 async def _local_if_any(backend: Backend) -> list[dict[str, Any]]:

@@ -203,6 +203,52 @@ async def test_a_conflicting_network_of_pyswarm_is_replaced_and_one_of_a_user_is
         await engine.ensure_network(local(a_network("mine", 4100, "10.77.3.0/24")))
 
 
+async def test_a_network_of_docker_compose_is_replaced_only_for_its_project_and_without_containers(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    network = local(a_network("inner"))
+    dockerd.docker("network", "create", "--label=com.docker.compose.project=shop", "inner")
+    dockerd.docker("create", "--name=stopped", "--network=inner", "busybox", "true")
+    for stack, remedy in (("shop", "remove those containers"), ("blog", "give one of the two networks")):
+        with pytest.raises(NameConflict, match=f"used by stopped; {remedy}"):
+            await engine.ensure_network(network, stack)
+    dockerd.docker("start", "--attach", "stopped")
+    dockerd.docker("rm", "stopped")
+    for stack in ("blog", ""):
+        with pytest.raises(NameConflict, match="network rm inner"):
+            await engine.ensure_network(network, stack)
+    await engine.ensure_network(network, "shop")
+    assert await engine.network_ids() == [network.network_id]
+
+
+async def test_the_egress_network_stays_for_a_users_stopped_container(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    await engine.ensure_egress()
+    dockerd.docker("run", "--name=stopped", f"--network={EGRESS}", "busybox", "true")
+    await engine.remove_egress()
+    dockerd.docker("start", "--attach", "stopped")
+    dockerd.docker("rm", "stopped")
+    await engine.remove_egress()
+    assert EGRESS not in dockerd.docker("network", "ls")
+
+
+async def test_a_container_that_inherits_the_labels_of_a_task_is_not_a_task(
+    engine: DockerEngine, dockerd: Dockerd
+) -> None:
+    task = a_task(NODE)
+    image_id = dockerd.docker("commit", await run(engine, task))
+    try:
+        dockerd.docker("run", "--detach", "--name=mine", "--network=none", "--volume=/srv:/srv", image_id)
+        assert [container.task_id for container in await engine.containers(NODE)] == [task.id]
+        assert [container.task_id for container in await engine.all_of_ours()] == [task.id]
+        assert (await engine.inspect("mine")).task_id == ""
+        assert [(user.container_name, user.is_task) for user in await engine.path_users()] == [("mine", False)]
+    finally:
+        dockerd.docker("rm", "--force", "mine")
+        dockerd.docker("rmi", image_id)
+
+
 async def test_an_address_in_use_is_an_error(engine: DockerEngine) -> None:
     network = local(a_network())
     await engine.ensure_network(network)
@@ -330,6 +376,21 @@ async def test_a_restarted_agent_adopts_its_containers_and_reports_those_that_en
         finally:
             await agent.stop()
             await again.close()
+
+
+async def test_a_renamed_container_does_not_outlive_its_task(node: Node, engine: DockerEngine) -> None:
+    task = a_task(node.node_id)
+    async with FakeDispatcher(node.pki) as leader:
+        agent = an_agent(node.identity, [leader.addr], engine, node.folder)
+        await agent.start()
+        try:
+            leader.assign(items=[task])
+            await leader.until((task, S.RUNNING))
+            node.dockerd.docker("rename", task.container_name, "renamed")
+            await leader.until((task, S.FAILED))
+            assert node.dockerd.docker("ps", "-aq") == ""
+        finally:
+            await agent.stop()
 
 
 async def test_an_engine_that_is_killed_and_restarted_loses_no_task(node: Node, engine: DockerEngine) -> None:

@@ -216,7 +216,7 @@ class FakeEngine:
             raise NoSuchImage(image, "no route to the registry")
         self.image_store.put(image, *self.registry.images[image])
 
-    async def ensure_network(self, network: LocalNetwork) -> None:
+    async def ensure_network(self, network: LocalNetwork, stack: str = "") -> None:
         await self._asked("network", network.name)
         self.networks[network.network_id] = network
 

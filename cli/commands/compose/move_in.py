@@ -28,7 +28,7 @@ from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError
 from pyswarm.cli.shared.output import emit, emit_lines, note, warn
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
+from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.text import escaped
 
 #: These would leave a part of the project behind, or change its images.
@@ -106,7 +106,7 @@ class _Mover:
         OldProject(self._client, plan.project, plan.survey.move).stop()
         require_vacated(self._client, host, query_of(plan.translation))
         # Also those on which others have stopped containers: the overlay networks may need their subnets.
-        own = (each for each in host.networks if each.labels.get(COMPOSE_PROJECT_LABEL) == self._name)
+        own = (network for network in host.networks if is_network_of_project(network.labels, self._name))
         remove_bridges(self._client, [LeftBridge(host, network) for network in own])
         bridges.convert()
 

@@ -17,8 +17,9 @@ from pyswarm.cli.deploy.move_in.old_project import endpoint_of
 from pyswarm.cli.deploy.move_in.record import Move
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, ForeignContainer, ForeignHost, ForeignNetwork
+from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignNetwork
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
+from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.traefik import NETWORK_LABEL, is_routed, traefik_labels
 from pyswarm.common.text import escaped
 

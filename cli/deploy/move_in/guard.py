@@ -20,7 +20,6 @@ from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.databases import database_at
 from pyswarm.common.docker.foreign import (
-    COMPOSE_PROJECT_LABEL,
     ForeignContainer,
     ForeignHost,
     ForeignNetwork,
@@ -28,6 +27,7 @@ from pyswarm.common.docker.foreign import (
     foreign_container,
 )
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
+from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
@@ -72,6 +72,9 @@ def require_no_other(
     if query.volumes or query.paths:
         warn(None, list(silent_hosts(hosts, project.name)))
     bridges = left_bridges(hosts, project.name)
+    if bridges:
+        # The query has left out the containers that are merely connected to one of the bridges.
+        bridges = left_bridges(foreign_hosts(client), project.name)
     return Takeover(
         partial(remove_bridges, client, bridges), networks=frozenset(each.network.name for each in bridges)
     )
@@ -167,7 +170,7 @@ def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
         LeftBridge(host, network)
         for host in hosts
         for network in host.networks
-        if network.labels.get(COMPOSE_PROJECT_LABEL) == project
+        if is_network_of_project(network.labels, project)
         and not any(network.name in each.networks and each.project != project for each in host.containers)
     ]
 

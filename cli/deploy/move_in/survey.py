@@ -20,12 +20,11 @@ from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (
     COMPOSE_DIRECTORY_LABEL,
-    COMPOSE_ONE_OFF_LABEL,
-    COMPOSE_PROJECT_LABEL,
     ForeignContainer,
     ForeignHost,
 )
 from pyswarm.common.docker.image_volumes import clean_path
+from pyswarm.common.docker.ownership import COMPOSE_ONE_OFF_LABEL, is_network_of_project
 from pyswarm.common.text import abridged
 
 _UPGRADE = "--move-in needs pyswarm 0.5 on the managers and the project's host: run 'pyswarm swarm upgrade'"
@@ -74,7 +73,7 @@ def survey(client: Client, project: Project) -> Survey | Move:
     olds = [_old(engine, project, each, inspected[each.id]) for each in _of_services(project, host, containers)]
     _require_same(client, project, host, olds, is_resumed=earlier is not None)
     known = {each.id: each for each in earlier.containers} if earlier else {}
-    present = (each for each in host.networks if each.labels.get(COMPOSE_PROJECT_LABEL) == project.name)
+    present = (network for network in host.networks if is_network_of_project(network.labels, project.name))
     bridges = [
         *(old_bridge(engine.get(f"/networks/{each.id}")) for each in (*present, *external_bridges(host, project))),
         *(earlier.bridges if earlier else ()),

@@ -4,8 +4,9 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL, COMPOSE_SERVICE_LABEL
+from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.traefik import NETWORK_LABEL, TRAEFIK_LABEL, traefik_labels
 
 Spec = dict[str, Any]

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.foreign import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL, VOLUME_LABEL
+from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged

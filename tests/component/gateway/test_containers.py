@@ -11,11 +11,11 @@ from typing import Any
 import aiohttp
 import pytest
 from msgspec.structs import replace
+from support.container_labels import task_labels
 from support.env import require_binary
 from support.gateway_fakes import Rig, running_gateway
 from support.programs import PATH
 
-from pyswarm.common.docker.labels import OURS_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from pyswarm.common.docker.log_frames import STDERR, STDOUT, frame
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ContainerStatus, Task, TaskState, TaskStatus
@@ -228,7 +228,7 @@ async def test_clients_pass_on_input_output_and_exit_code(api: Api, client: str)
 async def test_only_a_stopped_container_of_a_task_cannot_be_started(
     api: Api, action: str, name: str, is_running: bool, status: int
 ) -> None:
-    labels = {OURS_LABEL: "", TASK_NAME_LABEL: "db.1.abc", SERVICE_NAME_LABEL: "db"}
+    labels = task_labels("db.1.abc")
     api.here.inspected = {"Name": f"/{name}", "Config": {"Labels": labels}, "State": {"Running": is_running}}
     got, answer = await api("POST", f"/containers/{HERE}/{action}")
     assert (got, f"POST /containers/{HERE}/{action}" in api.here.seen) == (status, status == 200)

@@ -7,9 +7,10 @@ from typing import Any
 import aiohttp
 import pytest
 from aiohttp import web
+from support.container_labels import compose_labels, task_labels
 from support.gateway_fakes import running_gateway
 
-from pyswarm.common.docker.labels import NETWORK_LABEL, OURS_LABEL, TASK_NAME_LABEL
+from pyswarm.common.docker.labels import NETWORK_LABEL
 from pyswarm.common.errors import Unavailable
 
 
@@ -20,11 +21,11 @@ def container(name: str, state: str, labels: dict[str, str], *volumes: str) -> d
 
 
 CONTAINERS = [
-    container("shop-db-1", "exited", {"com.docker.compose.project": "shop"}),
-    container("blog-web-1", "running", {"com.docker.compose.project": "blog"}),
+    container("shop-db-1", "exited", compose_labels("shop")),
+    container("blog-web-1", "running", compose_labels("blog")),
     container("writer", "running", {}, "shop_data"),
     container("ended", "exited", {}, "shop_data"),
-    container("shop_db.1.x", "running", {OURS_LABEL: "", TASK_NAME_LABEL: "shop_db.1.x"}, "shop_data"),
+    container("shop_db.1.x", "running", task_labels("shop_db.1.x"), "shop_data"),
 ]
 NETWORKS = [
     {"Id": "1", "Name": "proxy", "Driver": "bridge"},

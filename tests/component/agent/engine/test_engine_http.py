@@ -9,6 +9,7 @@ import msgspec
 import pytest
 from aiohttp import web
 from support.agents import a_network, a_task
+from support.container_labels import task_labels
 
 from pyswarm.agent.engine import (
     Attachment,
@@ -330,8 +331,9 @@ async def test_a_new_container_is_looked_at_only_for_options_that_the_kernel_may
     async def containers(request: web.Request) -> web.StreamResponse:
         if request.method == "POST":
             return web.json_response({"Id": "c1"}, status=201)
-        labels = {"com.docker.swarm.task.id": task.id}
-        return web.json_response({"Id": "c1", "Config": {"Labels": labels}, "NetworkSettings": {"Networks": {}}})
+        name = task.container_name
+        shown = {"Id": "c1", "Name": f"/{name}", "Config": {"Labels": task_labels(name)}}
+        return web.json_response({**shown, "NetworkSettings": {"Networks": {}}})
 
     fake.handlers["containers/"] = containers
     task = a_task("n" * 25)

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.container_labels import compose_labels
 from support.project_files import in_shop, loaded, web  # noqa: F401 - a fixture
 
 from pyswarm.cli.composefile.cluster.translate import translate
@@ -16,7 +17,6 @@ from pyswarm.cli.deploy.move_in.variables import differing
 from pyswarm.cli.deploy.move_in.way_back import has_left
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
-    COMPOSE_PROJECT_LABEL,
     COMPOSE_SERVICE_LABEL,
     ForeignContainer,
     ForeignHost,
@@ -125,9 +125,7 @@ def test_another_writer_of_a_volume_or_a_database_is_refused(mount: ForeignMount
 
 def test_the_same_service_under_another_projects_name_is_refused(shop: Path) -> None:
     old = container(ForeignMount("bind", "/srv/config", "/config"), ForeignMount("bind", "/srv/media", "/media"))
-    hosts = [
-        ForeignHost("id", "h2", containers=(replace(old, labels={**old.labels, COMPOSE_PROJECT_LABEL: "a"}),))
-    ]
+    hosts = [ForeignHost("id", "h2", containers=(replace(old, labels=compose_labels("a")),))]
     query = ForeignQuery("shop", (), ("/srv/media",))
     second = with_volumes(shop, "/srv/config2:/config", "/srv/media:/media")
     require_no_writers(hosts, query, second.model["services"])
@@ -142,7 +140,7 @@ def test_the_same_service_under_another_projects_name_is_refused(shop: Path) -> 
 )
 def test_there_is_no_way_back_to_data_that_has_failed_over(name: str, node_id: str, expected: bool) -> None:
     old = container(ForeignMount("volume", "shop_data", "/a"), ForeignMount("bind", "/srv/shop/db", "/b"))
-    home = ForeignHost("h2", "h2", containers=(replace(old, labels={COMPOSE_PROJECT_LABEL: "shop"}),))
+    home = ForeignHost("h2", "h2", containers=(replace(old, labels=compose_labels("shop")),))
     volume = {"Name": name, "Pyswarm": {"NodeID": node_id, "Claims": [{"ServiceName": "shop_web"}]}}
     client: Any = SimpleNamespace(get=lambda _path: {"Volumes": [volume]})
     assert has_left(client, "shop", home) is expected

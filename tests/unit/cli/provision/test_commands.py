@@ -75,6 +75,7 @@ def test_projects_of_docker_compose_are_listed_with_the_options_that_they_were_g
             ".environment_file": env_file,
         }
         labels = {f"com.docker.compose.project{key}": value for key, value in labels.items()}
+        labels["com.docker.compose.config-hash"] = "0"
         return {"Id": "1", "Name": "c", "State": "running", "Labels": labels}
 
     shop, blog = (

@@ -113,11 +113,21 @@ async def test_copies_go_when_no_rollback_needs_them_and_a_users_builds_stay(tmp
 async def test_only_as_much_build_cache_goes_as_space_needs(tmp_path: Path) -> None:
     async with running(tmp_path, workers=0) as hosts:
         store, left = hosts["m1"].store, []
+        store.add(f"{APP}-source-{'0' * 16}", BASE)
         for free_bytes in (19, 18, 1):
             store.disk, store.build_cache = DiskSpace(free_bytes, 100), [0, 2, 30, 200]
             await hosts["m1"].images.cleanup.trim_build_cache()
             left.append(store.build_cache)
         assert left == [[0, 2, 30, 200], [0, 2, 30], [0]]
+
+
+async def test_the_build_cache_stays_on_a_host_where_only_its_user_builds(tmp_path: Path) -> None:
+    async with running(tmp_path, workers=0) as hosts:
+        store = hosts["m1"].store
+        store.add(APP, BASE)
+        store.disk, store.build_cache = DiskSpace(1, 100), [0, 2, 30, 200]
+        await hosts["m1"].images.cleanup.trim_build_cache()
+        assert store.build_cache == [0, 2, 30, 200]
 
 
 def test_the_images_of_a_node_are_stored_in_format_4() -> None:

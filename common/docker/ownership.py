@@ -1,0 +1,61 @@
+"""Decides whose containers and networks an engine has: the swarm's, Docker Compose's, or somebody else's. Pure.
+
+The swarm is a guest on its hosts. It removes, renames or stops only what is its own, what a user's command asks
+for, or what a confirmed plan has listed. These rules say what belongs to whom:
+
+1. A label alone proves nothing about a container, because a container inherits the labels of its image. Docker
+   Compose labels the images that it builds, and ``docker commit`` copies all labels of a task's container.
+2. A container is a task's if it has pyswarm's label, and the name that its labels give to the task.
+3. A container is a Compose project's if it has the project's label, and a label that Docker Compose gives only to
+   containers.
+4. A network inherits nothing, so its labels say whether pyswarm or a Compose project has made it.
+5. The swarm may replace a network of Docker Compose only for the same project, and only if no container is
+   connected to it. A stopped container counts: the engine would remove the network, and the container could never
+   start again.
+
+Volumes belong to the swarm while the managers have a record of them (``manager/resources/volume_records/``), and
+images if the host has noted that the swarm brought them (``agent/images/owned.py``).
+"""
+
+from collections.abc import Mapping
+
+from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, OURS_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+
+COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
+COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
+_COMPOSE_CONFIG_HASH_LABEL = "com.docker.compose.config-hash"
+
+
+def task_of_container(name: str, labels: Mapping[str, str]) -> str:
+    """Returns the ID of the task for which pyswarm has made the container, or "" for any other container."""
+    if OURS_LABEL in labels and name.lstrip("/") == labels.get(TASK_NAME_LABEL):
+        return labels.get(TASK_ID_LABEL, "")
+    return ""
+
+
+def project_of_container(labels: Mapping[str, str]) -> str:
+    """Returns the project for which Docker Compose has made the container, or "" for any other container."""
+    # Compose 1.29 gives no hash to the containers of "docker-compose run".
+    if _COMPOSE_CONFIG_HASH_LABEL in labels or labels.get(COMPOSE_ONE_OFF_LABEL) == "True":
+        return labels.get(COMPOSE_PROJECT_LABEL, "")
+    return ""
+
+
+def cluster_network_of(labels: Mapping[str, str]) -> str:
+    """Returns the ID of the swarm's network for which an engine has this bridge, or "" for any other network."""
+    return labels.get(NETWORK_LABEL, "")
+
+
+def is_own_egress(labels: Mapping[str, str]) -> bool:
+    """Whether pyswarm has made this network to lead out of the host. Docker Swarm leaves one of the same name."""
+    return EGRESS_LABEL in labels
+
+
+def is_own_network(labels: Mapping[str, str]) -> bool:
+    """Whether pyswarm has made this network of an engine."""
+    return bool(cluster_network_of(labels)) or is_own_egress(labels)
+
+
+def is_network_of_project(labels: Mapping[str, str], project: str) -> bool:
+    """Whether Docker Compose has made this network for the project."""
+    return bool(project) and labels.get(COMPOSE_PROJECT_LABEL) == project
