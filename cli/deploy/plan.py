@@ -21,13 +21,22 @@ from pyswarm.cli.deploy.spec_diff import Difference, differences
 from pyswarm.cli.deploy.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
 from pyswarm.cli.deploy.stack.takeover import Takeover
-from pyswarm.cli.deploy.storage.data_guard import DataChoice, DataGuard, Rename, move_notices
-from pyswarm.cli.deploy.storage.edits import Editor, Edits, mounted_volumes
+from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
+from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
+from pyswarm.cli.deploy.storage.data_guard.guard import guard_services
+from pyswarm.cli.deploy.storage.data_guard.renames import Rename
+from pyswarm.cli.deploy.storage.directories.edits import Editor, Edits, mounted_volumes
+from pyswarm.cli.deploy.storage.directories.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
-from pyswarm.cli.deploy.storage.moved_volumes import earlier_moves, with_moves, with_shared
-from pyswarm.cli.deploy.storage.placement import Seed, place_data
-from pyswarm.cli.deploy.storage.recording import Recording, record_paths
-from pyswarm.cli.deploy.storage.seeding import seed_volumes
+from pyswarm.cli.deploy.storage.moved_volumes import (
+    earlier_moves,
+    move_notices,
+    with_moves,
+    with_shared,
+)
+from pyswarm.cli.deploy.storage.placement.apply import record_paths
+from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed
+from pyswarm.cli.deploy.storage.placement.place import place_data
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
 from pyswarm.cli.deploy.unapplied import changed_networks
@@ -197,14 +206,15 @@ class Planner:
     def guard_data(self, plan: Plan) -> list[Rename]:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
         have to get the volumes of others first."""
-        before, stack = plan.before, self._project.name
-        guard = DataGuard(self._client, stack, before, self._volumes, self._defined, self._choices.data)
+        requests = []
         for name, change in plan.services.items():
             if change.has_new_image or any(move.target == UNCHECKED for move in self.moves[name]):
-                self.moves[name] = guard.moves(self._requests[name], self.moves[name])
-        guard.require_answer()
-        self.moves = with_shared(self.moves, {name: each.spec for name, each in self._requests.items()})
-        return guard.renames
+                requests.append(self._requests[name])
+        project = project_facts(self._project.name, plan.before, self._volumes, self._defined, self._choices.data)
+        decision = guard_services(self._client, project, plan.before, requests, self.moves)
+        specs = {name: request.spec for name, request in self._requests.items()}
+        self.moves = with_shared(self.moves | decision.moves, specs)
+        return decision.renames
 
     def apply(self, plan: Plan) -> None:
         """Carries out the plan."""

@@ -20,7 +20,7 @@ from pyswarm.cli.deploy.plan import Choices, Plan, Planner
 from pyswarm.cli.deploy.project_data.capture import back_up_before
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.deploy.stopping import start_services
-from pyswarm.cli.deploy.storage.data_guard import carry_out
+from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
 from pyswarm.cli.deploy.unapplied import nothing_to_do
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
@@ -57,7 +57,7 @@ def deploy_project(
     renames = planner.guard_data(plan)
     if renames or planner.moves != moves:
         if renames:
-            carry_out(client, renames, plan.before)
+            apply_renames(client, renames, plan.before)
             moves, planner = planner.moves, Planner(client, project, translation, choices)
             planner.moves = moves
         plan = planner.plan()

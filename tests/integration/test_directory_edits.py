@@ -11,7 +11,7 @@ import pytest
 from support.mounted_project import files
 from support.synced_directory import SyncedDirectory
 
-from pyswarm.cli.deploy.storage.baseline import outdated
+from pyswarm.cli.deploy.storage.directories.baseline import outdated
 from pyswarm.common.system.programs import ProgramFailed
 from pyswarm.common.volumes.file_digests import EXPECTED_NAME, Expected, packed
 

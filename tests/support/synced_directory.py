@@ -8,9 +8,9 @@ from pathlib import Path
 from pyswarm.agent.volumes.backups.jobs import unpack
 from pyswarm.agent.volumes.sync.jobs import compare, write
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
-from pyswarm.cli.deploy.storage import baseline as rules
-from pyswarm.cli.deploy.storage.scan import scan
-from pyswarm.cli.deploy.storage.seeding import changes_archive
+from pyswarm.cli.deploy.storage.directories import baseline as rules
+from pyswarm.cli.deploy.storage.directories.scan import scan
+from pyswarm.cli.deploy.storage.directories.seeding import changes_archive
 from pyswarm.common.volumes.file_digests import DIRECTORY, Differences, Expected, packed, unpacked
 from support.mounted_project import files
 

@@ -26,7 +26,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.plan import Planner
     from pyswarm.cli.deploy.protection import removed_protection
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
-    from pyswarm.cli.deploy.storage.data_guard import DataChoice
+    from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 
     project, translation, choices = selected(client, options)
     planner = Planner(client, project, translation, choices._replace(data=DataChoice(may_pull=False)))

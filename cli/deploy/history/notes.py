@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.cli.deploy.plan import Plan, ServiceChange
-from pyswarm.cli.deploy.storage.data_guard import Rename
+from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
 from pyswarm.common.text import abridged

@@ -1,1 +1,1 @@
-"""The steps of ``up`` for a project's data: choosing its hosts, and filling its new volumes."""
+"""The steps of ``up`` for a project's data: choosing its hosts, guarding it, and sending its directories."""

@@ -124,3 +124,11 @@ def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
     volume that has moved up, where it is."""
     (only,) = new if len(new) == len(left) == 1 else (path,)
     return path if is_below(path, only) else only
+
+
+def move_notices(name: str, moves: Iterable[MovedVolume]) -> Iterator[str]:
+    """Yields a notice for each mount in which a service differs from its file, as ``down`` forgets the choice."""
+    for path, source, target, _ in moves:
+        if source and target not in (path, UNCHECKED):
+            what = f"has {source} at {target}" if target else f"runs without {source}"
+            yield f"{name} {what}, as its image no longer uses {path}: change that mount in the file"

@@ -1,7 +1,7 @@
 """Keeps the baselines of volumes that stand for directories, and has their nodes compare and update them.
 
-The client decides what is sent (``cli/deploy/storage/baseline.py``). Whoever may deploy a stack can write to its
-volumes in any case.
+The client decides what is sent (``cli/deploy/storage/directories/baseline.py``). Whoever may deploy a stack can
+write to its volumes in any case.
 """
 
 from msgspec.structs import replace

@@ -12,7 +12,7 @@ from support.simulated.agents import IMAGE_PATHS
 from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
-from pyswarm.cli.deploy.storage import data_guard
+from pyswarm.cli.deploy.storage.data_guard import gather
 from pyswarm.cli.deploy.storage.image_paths import ImagePaths
 from pyswarm.common.docker.image_volumes import added_volumes
 
@@ -203,7 +203,7 @@ def test_a_node_rejects_a_moved_volume_of_an_image_that_the_manager_cannot_read(
 ) -> None:
     user.up("pg:17", volumes=volumes)
     user.write()
-    with mock.patch.object(data_guard, "image_paths", return_value=None):
+    with mock.patch.object(gather, "image_paths", return_value=None):
         user.run("compose -p shop down")
         user.up("pg:17", volumes=volumes)
         assert user.data() == {OLD: (1,)}
@@ -218,7 +218,7 @@ def test_a_node_rejects_a_moved_volume_of_an_image_that_the_manager_cannot_read(
 def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: User) -> None:
     user.up("pg:17")
     user.write()
-    with mock.patch.object(data_guard, "image_paths", return_value=None):
+    with mock.patch.object(gather, "image_paths", return_value=None):
         user.run(user.refused("pg:17", name="store")[0])
     assert user.data() == {OLD: (1,)}
 
@@ -226,8 +226,8 @@ def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: Us
 def test_a_new_image_is_not_pulled_for_mounts_that_are_at_no_volume_of_the_running_one(user: User) -> None:
     user.up("app:1", volumes=["data:/uploads"])
     with (
-        mock.patch.object(data_guard.DataGuard, "_running_image", return_value=ImagePaths(frozenset({"/a"}))),
-        mock.patch.object(data_guard, "image_paths", side_effect=AssertionError),
+        mock.patch.object(gather, "_running_image", return_value=ImagePaths(frozenset({"/a"}))),
+        mock.patch.object(gather, "image_paths", side_effect=AssertionError),
     ):
         user.up("app:2", volumes=["data:/uploads"])
 

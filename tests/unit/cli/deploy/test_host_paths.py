@@ -7,7 +7,7 @@ import pytest
 from support.mounted_project import template_of, translated
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.storage.placement import Placed, place_data
+from pyswarm.cli.deploy.storage.placement.place import Placed, place_data
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, is_within

@@ -9,7 +9,7 @@ import pytest
 from support.mounted_project import files
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
-from pyswarm.cli.deploy.storage.seeding import archive
+from pyswarm.cli.deploy.storage.directories.seeding import archive
 from pyswarm.cli.shared.errors import CliError
 
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
-from pyswarm.cli.deploy.storage.baseline import Entry
+from pyswarm.cli.deploy.storage.directories.baseline import Entry
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
 #: It differs between clones, and changes with commands that edit nothing.

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory
-from pyswarm.cli.deploy.storage import baseline as rules
-from pyswarm.cli.deploy.storage.baseline import Baseline, Decision
-from pyswarm.cli.deploy.storage.scan import Scan, scan
-from pyswarm.cli.deploy.storage.seeding import changes_archive, upload_pieces
+from pyswarm.cli.deploy.storage.directories import baseline as rules
+from pyswarm.cli.deploy.storage.directories.baseline import Baseline, Decision
+from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
+from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of

@@ -17,7 +17,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
-from pyswarm.cli.deploy.storage.placement import Seed
+from pyswarm.cli.deploy.storage.placement.decide import Seed
 from pyswarm.cli.deploy.storage.transfer import upload
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit

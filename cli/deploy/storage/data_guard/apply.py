@@ -1,0 +1,75 @@
+"""Carries out renames: removes the former services, and gives their volumes to their successors.
+
+Moved volumes need no request of their own. ``moved_volumes.with_moves`` writes them into the services' specs.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume
+from pyswarm.cli.deploy.storage.data_guard.renames import Rename
+from pyswarm.cli.deploy.storage.image_data import volume_ref
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import emit
+
+if TYPE_CHECKING:
+    from pyswarm.cli.deploy.snapshot import Snapshot
+
+_STOP_TIMEOUT_S = 300.0
+_POLL_S = 1.0
+
+
+def apply_renames(client: Client, renames: Sequence[Rename], before: Snapshot) -> None:
+    """Removes the former services, and returns once their successors can use their volumes. Raises CliError."""
+    deadline_s = time.monotonic() + _STOP_TIMEOUT_S
+    deployed_renames = [rename for rename in renames if rename.old in before.services]
+    for rename in deployed_renames:
+        if rename.volumes:
+            # This cannot succeed while the former service exists. But if the user lacks the permission or the host
+            # lacks the volume, it fails before anything is removed.
+            _try_to_adopt(client, rename.volumes[0], rename.new, deadline_s)
+    for old_name in sorted({rename.old for rename in deployed_renames}):
+        emit(f"Removing service {old_name}")
+        client.delete(f"/services/{before.services[old_name]['ID']}")
+    for rename in renames:
+        for volume in rename.volumes:
+            while not _try_to_adopt(client, volume, rename.new, deadline_s):
+                time.sleep(_POLL_S)
+    for rename in deployed_renames:
+        if rename.anonymous_move is not None:
+            _wait_until_volumes_are_unused(client, rename.old, before, deadline_s)
+
+
+def _try_to_adopt(client: Client, volume: ImageVolume, service_name: str, deadline_s: float) -> bool:
+    """Gives a volume to a service. Returns False while it is still in use, and raises that after the deadline."""
+    try:
+        client.post(
+            f"/pyswarm/volumes/{quote(volume.name, safe='')}/adopt", None, node=volume.node_id, slot=service_name
+        )
+    except DaemonError as exc:
+        if exc.status != HTTPStatus.CONFLICT or time.monotonic() > deadline_s:
+            raise
+        return False
+    return True
+
+
+def _wait_until_volumes_are_unused(client: Client, old_name: str, before: Snapshot, deadline_s: float) -> None:
+    """Waits until no container of a removed service uses a volume. Raises CliError after the deadline."""
+    tasks = before.tasks_of(before.services[old_name])
+    container_ids = {task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks}
+    if not container_ids:
+        return
+    while True:
+        volumes = client.get("/pyswarm/volumes")["Volumes"]
+        used = [volume for volume in volumes if container_ids.intersection(volume["Pyswarm"]["UsedBy"] or ())]
+        if not used:
+            return
+        if time.monotonic() > deadline_s:
+            raise CliError(f"{old_name} still uses volume {volume_ref(used[0])}: try again once it has stopped")
+        time.sleep(_POLL_S)

@@ -1,0 +1,287 @@
+"""Finds the data that services would start without, and decides what becomes of it. Pure.
+
+The rules:
+
+1. A service is checked when it is created or gets another image. Caches and one-off jobs are not checked.
+2. Data is left behind if the new image no longer has a ``VOLUME`` at its path. That applies to the image's own
+   volumes, and to mounts of the Compose file that were at a ``VOLUME`` of the former image.
+3. Data is also left behind if a new service would have had it under the name of a service that is gone from the
+   files. The new service then counts as renamed (``renames.py``).
+4. ``up`` is refused until the user has chosen ``--keep-data`` or ``--start-empty``. One option decides for all
+   services, so the refusal names all data. Neither option deletes anything.
+5. The choice for a path is a ``MovedVolume``, which a label of the service keeps (``moved_volumes.py``). The user
+   is not asked again while it applies.
+6. If the manager cannot read the new image, the paths are marked as unchecked. The node that gets the image then
+   refuses to start the task if a ``VOLUME`` has moved.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from pyswarm.cli.deploy.stack.service_request import image_of
+from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts
+from pyswarm.cli.deploy.storage.data_guard.renames import (
+    Rename,
+    may_inherit_image_volumes,
+    rename_by_image_volumes,
+    renames_by_anonymous_volumes,
+    unreadable_image_warnings,
+)
+from pyswarm.cli.deploy.storage.image_data import is_cache
+from pyswarm.cli.deploy.storage.image_paths import ImagePaths, pgdata_in
+from pyswarm.cli.deploy.storage.moved_volumes import (
+    FORMER_PGDATA,
+    container_of,
+    kept_at,
+    left_mounts,
+    mounts_of,
+    of_source,
+    still_needed,
+    written_mounts,
+)
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount
+from pyswarm.common.docker.labels import ONE_OFF_LABEL
+
+
+@dataclass
+class Decision:
+    """What becomes of the data that the checked services would start without."""
+
+    #: All choices that apply to a service from now on, by the service's name.
+    moves: dict[str, list[MovedVolume]] = field(default_factory=dict)
+    renames: list[Rename] = field(default_factory=list)
+    #: A sentence for each piece of data about which the user has to choose.
+    problems: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> Decision:
+    """Returns what becomes of the services' data. The decision counts only once ``require_answer`` accepts it.
+
+    Raises CliError if the user's choice cannot be carried out.
+    """
+    decision = Decision()
+    for service in services:
+        if _is_checked(service):
+            _check_service(project, service, decision)
+    return decision
+
+
+def require_answer(project: ProjectFacts, decision: Decision) -> None:
+    """Raises CliError if data would be left behind, and the user has not said what is to become of it."""
+    if decision.problems and not project.choice.answer:
+        command = project.choice.command
+        raise CliError(
+            f"{'; '.join(decision.problems)}: to take the data along, run '{command} --keep-data'; "
+            f"to start empty, run '{command} --start-empty'"
+        )
+
+
+def needs_running_image(project: ProjectFacts, service: ServiceFacts) -> bool:
+    """Returns whether the decision depends on the image of the service's running container."""
+    return _is_checked(service) and bool(_filled_mounts(project, service))
+
+
+def needs_new_image(project: ProjectFacts, service: ServiceFacts) -> bool:
+    """Returns whether the decision depends on the service's new image. Read the running image first."""
+    if not _is_checked(service):
+        return False
+    has_data = service.name in project.image_volumes or bool(_mounts_at_risk(project, service))
+    return has_data or may_inherit_image_volumes(project, service)
+
+
+def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
+    """Returns whether the decision depends on the image in the deployed spec. Read the other images first."""
+    deployed = project.deployed.get(service.name)
+    if deployed is None or service.new_image is None or _former_image(service) is not None:
+        return False
+    # If the name is the same, a new build has taken it over, and the former image cannot be read any more.
+    if image_of(dict(deployed)) == image_of(dict(service.spec)):
+        return False
+    volumes = project.image_volumes.get(service.name, ())
+    moves = still_needed(_checked_moves(service), service.new_image)
+    empty_paths = _empty_paths(project, service, service.new_image, volumes, moves)
+    return bool(empty_paths) and bool(_mounts_at_risk(project, service))
+
+
+def _is_checked(service: ServiceFacts) -> bool:
+    return not is_cache(service.spec) and ONE_OFF_LABEL not in service.spec["Labels"]
+
+
+def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Decision) -> None:
+    """Adds a service's renames and moves to the decision. Raises CliError."""
+    moves = _checked_moves(service)
+    volumes = project.image_volumes.get(service.name, ())
+    for rename in _find_renames(project, service, decision):
+        decision.renames.append(rename)
+        decision.problems.append(rename.problem)
+        if rename.anonymous_move is not None:
+            moves.append(rename.anonymous_move)
+        else:
+            volumes = rename.volumes
+
+    if service.new_image is not None:
+        moves = still_needed(moves, service.new_image)
+        moves += _new_moves(project, service, service.new_image, volumes, moves, decision)
+    else:
+        unchecked_moves = _unchecked_moves(project, service, volumes, moves)
+        moves += unchecked_moves
+        if unchecked_moves and project.old_hostname:
+            decision.warnings.append(
+                f"{service.name} starts empty if the VOLUME of its image has moved: "
+                f"{image_of(dict(service.spec))} cannot be read on this manager"
+            )
+    decision.moves[service.name] = moves
+
+
+def _find_renames(project: ProjectFacts, service: ServiceFacts, decision: Decision) -> list[Rename]:
+    """Returns the renames that lead to the service, and adds warnings to the decision. Raises CliError."""
+    renames = renames_by_anonymous_volumes(project, service, decision.renames)
+    if may_inherit_image_volumes(project, service):
+        decision.warnings += unreadable_image_warnings(project, service)
+        rename = rename_by_image_volumes(project, service, decision.renames)
+        if rename is not None:
+            _refuse_impossible_keep(project, rename.volumes)
+            renames.append(rename)
+    return renames
+
+
+def _new_moves(
+    project: ProjectFacts,
+    service: ServiceFacts,
+    image: ImagePaths,
+    volumes: Sequence[ImageVolume],
+    moves: Sequence[MovedVolume],
+    decision: Decision,
+) -> list[MovedVolume]:
+    """Returns a move for each path with data that ``image`` no longer uses, and that ``moves`` do not cover.
+
+    Adds each such path to the decision's problems. Raises CliError.
+    """
+    empty_paths = _empty_paths(project, service, image, volumes, moves)
+    sources = _mounts_at_risk(project, service)
+    # The name of the volume or the source of the mount that has the data, by path.
+    left_behind = {}
+    for volume in volumes:
+        if volume.path not in image.volumes and volume.path not in mounts_of(service.spec):
+            left_behind[volume.path] = volume.ref
+    former_image = _former_image(service) or service.deployed_image
+    for path in left_mounts(service.spec, image, former_image, empty_paths):
+        if path in sources:
+            left_behind[path] = sources[path]
+
+    paths = sorted(left_behind.keys() - {move.path for move in moves})
+    new_moves = []
+    for path in paths:
+        target = kept_at(path, paths, empty_paths)
+        decision.problems.append(_moved_problem(service.name, path, left_behind[path], target, empty_paths))
+        if path not in sources:
+            _refuse_impossible_keep(project, [volume for volume in volumes if volume.path == path])
+        is_kept = project.choice.answer == "keep"
+        new_moves.append(MovedVolume(path, sources.get(path, ""), target if is_kept else ""))
+    return new_moves
+
+
+def _unchecked_moves(
+    project: ProjectFacts, service: ServiceFacts, volumes: Sequence[ImageVolume], moves: Sequence[MovedVolume]
+) -> list[MovedVolume]:
+    """Returns a mark for each path with data that the node has to check, as the new image was not read."""
+    if project.choice.answer == "empty":
+        return []
+    sources = _mounts_at_risk(project, service)
+    former_image = _former_image(service)
+    former_paths = former_image.volumes if former_image is not None else {FORMER_PGDATA}
+    paths = {volume.path for volume in volumes} - mounts_of(service.spec).keys()
+    paths |= sources.keys() & former_paths
+    if FORMER_PGDATA in sources and pgdata_in(container_of(service.spec).get("Env")):
+        # The Compose file tells PostgreSQL where its data is, so the image does not matter.
+        paths.discard(FORMER_PGDATA)
+    paths -= {move.path for move in moves}
+    return [MovedVolume(path, sources.get(path, ""), UNCHECKED) for path in sorted(paths)]
+
+
+def _checked_moves(service: ServiceFacts) -> list[MovedVolume]:
+    """Returns the earlier choices of the user, without the marks of unchecked paths."""
+    return [move for move in service.earlier_moves if move.target != UNCHECKED]
+
+
+def _former_image(service: ServiceFacts) -> ImagePaths | None:
+    """Returns the paths at which the service has kept data so far, or None if they are unknown.
+
+    They are those of its running container, and those that an earlier ``up`` has marked as unchecked.
+    """
+    unchecked_paths = frozenset(move.path for move in service.earlier_moves if move.target == UNCHECKED)
+    if not unchecked_paths:
+        return service.running_image
+    if service.running_image is None:
+        return ImagePaths(unchecked_paths)
+    return ImagePaths(unchecked_paths | service.running_image.volumes)
+
+
+def _filled_mounts(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
+    """Returns the sources of the Compose file's mounts to which the service has written before, by path."""
+    deployed = project.deployed.get(service.name)
+    sources = {}
+    for path, source in written_mounts(service.spec).items():
+        if deployed is not None:
+            is_filled = written_mounts(deployed).get(path) == source
+        else:
+            # Nothing says which image has written to a new service's volumes, except PostgreSQL's well-known path.
+            is_filled = path == FORMER_PGDATA and bool(of_source(project.volumes, source))
+        if is_filled:
+            sources[path] = source
+    for move in service.earlier_moves:
+        if move.source:
+            sources[move.path] = move.source
+    return sources
+
+
+def _mounts_at_risk(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
+    """Returns the filled mounts that another image may stop using: those where the former image kept its data."""
+    sources = _filled_mounts(project, service)
+    former_image = _former_image(service)
+    if former_image is None:
+        return sources
+    data_paths = {*former_image.volumes, former_image.pgdata, *(move.path for move in _checked_moves(service))}
+    return {path: source for path, source in sources.items() if path in data_paths}
+
+
+def _empty_paths(
+    project: ProjectFacts,
+    service: ServiceFacts,
+    image: ImagePaths,
+    volumes: Sequence[ImageVolume],
+    moves: Sequence[MovedVolume],
+) -> frozenset[str]:
+    """Returns the ``VOLUME`` paths of ``image`` that are new to the service, and would get an empty volume."""
+    known_paths = set(mounts_of(service.spec))
+    known_paths.update(volume.path for volume in volumes)
+    known_paths.update(move.target for move in moves)
+    # A volume of the image has no record while the service has never written to it.
+    for volume in project.volumes:
+        if "ImageMount" not in volume["Pyswarm"]:
+            mount = named_mount(volume["Name"], volume["Labels"] or {})
+            if mount is not None and mount.service_name == service.name:
+                known_paths.add(mount.target)
+    return image.volumes - known_paths
+
+
+def _refuse_impossible_keep(project: ProjectFacts, volumes: Iterable[ImageVolume]) -> None:
+    """Raises CliError if the user has chosen ``--keep-data``, but these volumes cannot be taken along now."""
+    if project.choice.answer != "keep":
+        return
+    for volume in volumes:
+        if not volume.is_host_ready:
+            raise CliError(f"the data in {volume.ref} cannot be taken along while its host is down")
+    if project.old_hostname:
+        raise CliError(f"--keep-data needs a newer release of pyswarm: upgrade {project.old_hostname}")
+
+
+def _moved_problem(name: str, path: str, ref: str, target: str, empty_paths: Collection[str]) -> str:
+    change = f"has moved its VOLUME to {', '.join(sorted(empty_paths))}" if empty_paths else "has no VOLUME there"
+    caveat = ", and a new major version of PostgreSQL needs pg_upgrade to read it" if path == FORMER_PGDATA else ""
+    return (
+        f"{name} would start without its data in {path}, in {ref}, as its image {change} "
+        f"(it can be mounted at {target}{caveat})"
+    )

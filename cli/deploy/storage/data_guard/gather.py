@@ -1,0 +1,94 @@
+"""Reads the facts from which ``up`` finds data that a service would start without.
+
+Reading an image may mean pulling it, so each image is read only if the decision depends on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
+from pyswarm.cli.deploy.storage.data_guard.decide import needs_deployed_image, needs_new_image, needs_running_image
+from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice, ImageVolume, ProjectFacts, ServiceFacts
+from pyswarm.cli.deploy.storage.image_data import recorded, volume_ref
+from pyswarm.cli.deploy.storage.image_paths import ImagePaths, container_paths, image_paths
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.image_volumes import MovedVolume
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import NodeDescription
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Node, Volume
+    from pyswarm.cli.deploy.snapshot import Snapshot
+
+
+def project_facts(
+    name: str, snapshot: Snapshot, volumes: Sequence[Volume], defined: Collection[str], choice: DataChoice
+) -> ProjectFacts:
+    """Returns the facts about a project, from a snapshot of its services and the list of the swarm's volumes."""
+    ready_nodes = {node["ID"]: node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"}
+    image_volumes: dict[str, list[ImageVolume]] = {}
+    for volume, mount in recorded(volumes):
+        # A shadowed volume has older data, as a mount of the Compose file has taken its place.
+        if (volume["Labels"] or {}).get(STACK_LABEL) != name or "Shadowed" in volume["Pyswarm"]:
+            continue
+        node_id = volume["Pyswarm"]["NodeID"]
+        image_volume = ImageVolume(
+            volume["Name"], volume_ref(volume), mount.target, node_id, node_id in ready_nodes
+        )
+        image_volumes.setdefault(mount.service_name, []).append(image_volume)
+    return ProjectFacts(
+        name=name,
+        choice=choice,
+        defined=defined,
+        deployed={service_name: service["Spec"] for service_name, service in snapshot.services.items()},
+        volumes=volumes,
+        image_volumes=image_volumes,
+        old_hostname=_old_hostname(ready_nodes.values()),
+    )
+
+
+def service_facts(
+    client: Client,
+    project: ProjectFacts,
+    snapshot: Snapshot,
+    request: ServiceRequest,
+    earlier_moves: Sequence[MovedVolume],
+) -> ServiceFacts:
+    """Returns the facts about a service that is created or gets another image."""
+    service = ServiceFacts(request.spec, earlier_moves)
+    may_pull = project.choice.may_pull
+    if needs_running_image(project, service):
+        service = service._replace(running_image=_running_image(client, snapshot, service.name))
+    if needs_new_image(project, service):
+        image = image_of(request.spec)
+        service = service._replace(new_image=image_paths(client, image, request.auth, may_pull=may_pull))
+    if needs_deployed_image(project, service):
+        image = image_of(dict(project.deployed[service.name]))
+        service = service._replace(deployed_image=image_paths(client, image, request.auth, may_pull=may_pull))
+    return service
+
+
+def _running_image(client: Client, snapshot: Snapshot, name: str) -> ImagePaths | None:
+    """Returns the data paths of a running container of the service, or None if no container can be read."""
+    if name not in snapshot.services:
+        return None
+    tasks = snapshot.running(snapshot.services[name])
+    if not tasks:
+        return None
+    container_id = tasks[0]["Status"].get("ContainerStatus", {}).get("ContainerID")
+    return container_paths(client, container_id) if container_id else None
+
+
+def _old_hostname(nodes: Collection[Node]) -> str:
+    """Returns the name of a node whose release cannot mount a volume at another path, or an empty text."""
+    for node in nodes:
+        description = msgspec.convert(node["Description"], NodeDescription)
+        if read_by(description) < features.MOVED_VOLUMES:
+            return description.hostname
+    return ""

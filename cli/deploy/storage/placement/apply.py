@@ -1,0 +1,60 @@
+"""Applies a decision of placement: writes it into the services' specs, and has the managers record paths."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import failed
+from pyswarm.cli.composefile.convert.stack import Stack
+from pyswarm.cli.deploy.storage.placement.decide import Decision, Recording
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import emit, warn
+from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, encode_paths
+from pyswarm.common.text import escaped
+
+Spec = dict[str, Any]
+
+
+def with_placement(stack: Stack, decision: Decision) -> Stack:
+    """Returns the stack with the decision's partners, pins and labels in its services' specs."""
+    specs = []
+    for spec in stack.services:
+        name = spec["Name"]
+        if decision.partners.get(name):
+            spec = {**spec, "Pyswarm": {**spec.get("Pyswarm", {}), "PlacedWith": decision.partners[name]}}
+        if name in decision.pins:
+            spec = _with_constraint(spec, decision.pins[name])
+            # The label tells later commands that ``up`` has added the constraint, and the user has not.
+            spec = _with_label(spec, HOST_LABEL, decision.pins[name])
+        if name in decision.path_uses:
+            spec = _with_label(spec, PATHS_LABEL, encode_paths(decision.path_uses[name]))
+        specs.append(spec)
+    return stack._replace(services=specs)
+
+
+def record_paths(client: Client, recordings: Iterable[Recording]) -> None:
+    """Has the managers record paths as volumes. Raises CliError.
+
+    Call it before the services are sent, because only the records keep them on the host of their paths.
+    """
+    for recording in recordings:
+        for ref in recording.new_refs:
+            emit(escaped(f"Recording {ref} as a volume; its files stay where they are"))
+        body = {"NodeID": recording.host.id, "Services": recording.services, "Adopts": recording.adopts}
+        try:
+            warn(client.post("/pyswarm/volumes/paths", body))
+        except DaemonError as exc:
+            raise failed(f"failed to record the paths of {', '.join(recording.services)}", exc) from exc
+
+
+def _with_label(spec: Spec, label: str, value: str) -> Spec:
+    return {**spec, "Labels": {**spec["Labels"], label: value}}
+
+
+def _with_constraint(spec: Spec, constraint: str) -> Spec:
+    template = spec["TaskTemplate"]
+    placement = template.get("Placement", {})
+    # The Compose file may have the same constraint already.
+    constraints = list(dict.fromkeys([*placement.get("Constraints", ()), constraint]))
+    return {**spec, "TaskTemplate": {**template, "Placement": {**placement, "Constraints": constraints}}}

@@ -1,0 +1,325 @@
+"""Decides on which hosts a project's data and services belong. Pure.
+
+The rules:
+
+1. Services that share a volume, a written path or a network namespace form a group, and a group has one host. A
+   path on a network file system keeps no services together (``groups.py``).
+2. The managers choose the host of a group that has only volumes. The client then names each service's partners, so
+   that the first task gets a host that suits them all.
+3. The client chooses the host of any other group, and chooses the host that has the group's data: the server from
+   which the project is moving in, or the host with the records of its paths (``required_host.py``), or else the
+   host with its volumes and files (``host_choice.py``).
+4. ``up`` is refused if that host is in doubt, is ruled out by constraints, or has only an outdated copy. No
+   service starts empty while its data may exist.
+5. A written directory of the client becomes a volume on the group's host. The volume is filled only once.
+6. A written path of the host is recorded as a volume, and a label of the service names it (``path_records.py``).
+   The managers then keep the service with the path, and can move both.
+7. A group is pinned to its host by a constraint only for data that the managers cannot follow (``pins.py``): a
+   written path without a record, a path that other hosts lack, a shared tmpfs, or any shared volume while a
+   manager of release 0.3 may lead.
+8. The same files and the same swarm give the same specs, because a changed constraint restarts a service.
+"""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.paths import is_below
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.deploy.storage.placement.facts import Facts, Host
+from pyswarm.cli.deploy.storage.placement.groups import (
+    SplitGroup,
+    candidate_hosts,
+    groups_to_place,
+    movable_parts,
+    split_groups,
+)
+from pyswarm.cli.deploy.storage.placement.host_choice import choose_host
+from pyswarm.cli.deploy.storage.placement.messages import left_out_notice, refusal
+from pyswarm.cli.deploy.storage.placement.path_records import PathRecords
+from pyswarm.cli.deploy.storage.placement.pins import (
+    is_left_to_managers,
+    is_only_on_some_hosts,
+    needs_host,
+    needs_pin,
+)
+from pyswarm.cli.deploy.storage.placement.required_host import required_host
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
+from pyswarm.common.volumes.names import on_host
+
+
+class Seed(NamedTuple):
+    """A directory of the client whose volume does not exist yet, and the host that gets the volume."""
+
+    directory: Directory
+    host: Host
+
+
+class Recording(NamedTuple):
+    """A request to the managers to record the paths of some services on a host."""
+
+    host: Host
+    #: The value of each service's ``PATHS_LABEL``, by the service's name.
+    services: dict[str, str]
+    #: The paths that have no record yet.
+    new: list[str]
+    #: Whether the host has the user's own copy of paths that are recorded elsewhere, and takes their records over.
+    adopts: bool = False
+
+    @property
+    def new_refs(self) -> list[str]:
+        """The new paths in the form ``HOST:/PATH``."""
+        return [on_host(self.host.name, path) for path in self.new]
+
+
+@dataclass
+class Decision:
+    """What ``up`` does for the project's data. The dictionaries are by the name of a service."""
+
+    #: The constraint that keeps a service on the host of its data.
+    pins: dict[str, str] = field(default_factory=dict)
+    #: The services that a service's first task must be placed with.
+    partners: dict[str, list[str]] = field(default_factory=dict)
+    #: How a service uses recorded paths and network file systems, by path.
+    path_uses: dict[str, dict[str, PathUse]] = field(default_factory=dict)
+    seeds: list[Seed] = field(default_factory=list)
+    recordings: list[Recording] = field(default_factory=list)
+    notices: list[str] = field(default_factory=list)
+
+
+def decide(facts: Facts) -> Decision:
+    """Returns what ``up`` does for the project's data. Raises CliError if a service could start without it."""
+    decision = Decision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
+    if not facts.hosts:
+        _refuse_groups_that_need_hosts(facts)
+        return decision
+    volume_counts = Counter(copy.node_id for copies in facts.copies.values() for copy in copies)
+    backup_notices = Notices()
+    for split in split_groups(facts):
+        for group in split.groups:
+            for records in _place_group(facts, decision, group, split.shares, volume_counts):
+                _add_backup_notices(facts, records, backup_notices)
+        _add_share_uses(facts, decision, split, backup_notices)
+    decision.notices += backup_notices.lines()
+    return decision
+
+
+def groups_needing_room(facts: Facts) -> list[Group]:
+    """Returns the groups whose first host the client chooses, for which it must know which hosts have room."""
+    if not facts.managers_keep_groups:
+        return []
+    groups = []
+    for split in split_groups(facts):
+        for group in split.groups:
+            has_host = facts.existing_volumes(group) or facts.pin_of(group) or facts.hosts_with_records(group)
+            has_choice = len(candidate_hosts(facts, group, split.shares)) > 1
+            if has_choice and not has_host and not is_left_to_managers(facts, group):
+                groups.append(group)
+    return groups
+
+
+def _refuse_groups_that_need_hosts(facts: Facts) -> None:
+    """Raises CliError if a group needs a host, for managers that are too old to list the hosts."""
+    for group in groups_to_place(facts):
+        if needs_host(facts, group):
+            raise refusal(group, "the mounts need a newer release of pyswarm: upgrade the swarm")
+
+
+def _place_group(
+    facts: Facts, decision: Decision, group: Group, shares: Mapping[str, str], volume_counts: Counter[str]
+) -> list[PathRecords]:
+    """Adds a group's seeds, records, pins and partners to the decision. Returns the records of its paths."""
+    candidates = candidate_hosts(facts, group, shares)
+    required = required_host(facts, group, candidates)
+    if candidates and is_left_to_managers(facts, group):
+        decision.partners |= _new_partners(facts, group)
+        return []
+    if not candidates and not needs_host(facts, group):
+        # The scheduler will say which constraint no host meets.
+        return []
+
+    host, notices = choose_host(facts, group, candidates, required, volume_counts)
+    volume_counts[host.id] += 1
+    decision.notices += notices
+    decision.seeds += _seeds(facts, group, host)
+
+    parts = movable_parts(facts, group) if host.can_record_paths else [group]
+    all_records = [PathRecords(facts, part, host) for part in parts if facts.wanted_names(part)]
+    for records in all_records:
+        _add_records(facts, decision, records, required)
+        if _must_be_pinned(facts, records, candidates):
+            _add_pin(facts, decision, records, candidates)
+        else:
+            _leave_unpinned(facts, decision, records, candidates)
+    return all_records
+
+
+def _seeds(facts: Facts, group: Group, host: Host) -> list[Seed]:
+    """Returns the volumes that the host gets for the group's directories. Raises CliError."""
+    seeds = []
+    for directory in facts.directories_to_seed(group):
+        if directory.missing is not None:
+            raise directory.missing
+        if not host.can_fill_volumes:
+            raise CliError(
+                f"{directory.portable} belongs on {host.name}, which runs an earlier release of pyswarm: "
+                "upgrade it first"
+            )
+        seeds.append(Seed(directory, host))
+    return seeds
+
+
+def _add_records(facts: Facts, decision: Decision, records: PathRecords, required: Host | None) -> None:
+    """Adds the labels that name a group's recorded paths to the decision, and the request that records them."""
+    labels = {}
+    claimed_paths: set[str] = set()
+    for key in facts.wanted_keys(records.group):
+        name, uses = facts.name_of(key), records.uses_of(key)
+        if uses is None:
+            continue
+        decision.path_uses[name] = uses
+        if facts.wanted[name].claims_data:
+            labels[name] = encode_paths(uses)
+            claimed_paths.update(uses)
+    if not labels or records.host.error:
+        return
+    new_paths = [path for path in records.new_paths() if path in claimed_paths]
+    recorded_on = facts.hosts_with_records(records.group).values()
+    adopts = required is not None and any(required not in hosts for hosts in recorded_on)
+    decision.recordings.append(Recording(records.host, labels, new_paths, adopts))
+
+
+def _must_be_pinned(facts: Facts, records: PathRecords, candidates: Sequence[Host]) -> bool:
+    """Returns whether a group has data on its host that no record keeps it with."""
+    unrecorded = records.unrecorded_paths()
+    if needs_pin(facts, records.group._replace(paths=unrecorded)):
+        return True
+    for path in unrecorded:
+        contains_written_path = any(is_below(inner, path) for inner in facts.paths_to_record())
+        if contains_written_path or is_only_on_some_hosts(path, candidates):
+            return True
+    # A host that does not answer may lack the path, as it did when the pin was added.
+    is_in_doubt = not facts.managers_keep_groups or any(host.error for host in candidates)
+    return is_in_doubt and bool(unrecorded) and facts.pin_of(records.group) == records.host.constraint
+
+
+def _add_pin(facts: Facts, decision: Decision, records: PathRecords, candidates: Sequence[Host]) -> None:
+    """Pins a group to its host, with a notice that names the data and any labels that would avoid the pin."""
+    group, host, unrecorded = records.group, records.host, records.unrecorded_paths()
+    for name in facts.wanted_names(group):
+        decision.pins[name] = host.constraint
+
+    keys = ", ".join(facts.wanted_keys(group))
+    data = [_shown_volume(facts, volume) for volume in group.volumes] + list(unrecorded)
+    labels = records.labels_that_unpin({path for path in unrecorded if is_only_on_some_hosts(path, candidates)})
+    advice = f"; to let it fail over, add the label {' and '.join(labels)}" if labels else ""
+    decision.notices.append(f"{keys}: kept on {host.name}, with {', '.join(data)}{advice}")
+    for path in unrecorded:
+        if host.details(path).is_outdated:
+            decision.notices.append(f"{keys}: a path in {path} has moved, and {host.name} has its outdated copy")
+
+
+def _shown_volume(facts: Facts, volume: str) -> str:
+    """Returns how a message names a volume: as ``./data`` if it stands for a directory of the client."""
+    directory = facts.storage.directories.get(volume)
+    return f"volume {volume}" if directory is None else directory.portable
+
+
+def _leave_unpinned(facts: Facts, decision: Decision, records: PathRecords, candidates: Sequence[Host]) -> None:
+    """Names the partners in a group that needs no pin, and adds a notice if records replace an earlier pin."""
+    group = records.group
+    if facts.managers_keep_groups:
+        decision.partners |= _new_partners(facts, group)
+    has_records = records.unrecorded_paths() != group.paths
+    is_sent = any(facts.wanted[name].is_sent for name in facts.wanted_names(group))
+    if facts.pin_of(group) and has_records and is_sent and len(candidates) > 1:
+        keys = ", ".join(facts.wanted_keys(group))
+        decision.notices.append(
+            f"{keys}: no longer pinned to {records.host.name}, as its paths can now move and fail over"
+        )
+
+
+def _new_partners(facts: Facts, group: Group) -> dict[str, list[str]]:
+    """Returns the partners of each service of the group whose first task will create a volume.
+
+    Services are created one after the other, and the first must not get a host that suits only itself.
+    """
+    sent_names = [name for name in facts.wanted_names(group) if facts.wanted[name].is_sent]
+    partners: dict[str, list[str]] = {}
+    for name in sent_names:
+        if not _creates_volume(facts, group, name):
+            continue
+        volumes = facts.wanted[name].mount_sources.intersection(group.volumes)
+        partners[name] = []
+        for other_name in sent_names:
+            other = facts.wanted[other_name]
+            if other_name != name and (volumes & other.mount_sources or other.network_owner == name):
+                partners[name].append(other_name)
+    return partners
+
+
+def _earlier_partners(facts: Facts) -> dict[str, list[str]]:
+    """Returns the partners that deployed services keep although their volumes exist, so that no spec changes.
+
+    A partner that has left the group is dropped, or tasks would wait for it after the volumes were removed.
+    """
+    partners = {}
+    for group in facts.storage.groups:
+        if not group.is_shared:
+            continue
+        members = facts.all_names(group)
+        for name in facts.wanted_names(group):
+            if name in facts.deployed and not _creates_volume(facts, group, name):
+                partners[name] = [other for other in facts.deployed[name].partners if other in members]
+    return partners
+
+
+def _creates_volume(facts: Facts, group: Group, name: str) -> bool:
+    """Returns whether the service mounts a volume of the group that neither exists nor will be seeded."""
+    volumes = facts.wanted[name].mount_sources.intersection(group.volumes)
+    return any(volume not in facts.copies and volume not in facts.storage.directories for volume in volumes)
+
+
+def _add_share_uses(facts: Facts, decision: Decision, split: SplitGroup, backup_notices: Notices) -> None:
+    """Adds the paths that are on network file systems to their services' labels. They get no backups."""
+    for key in facts.wanted_keys(split.whole):
+        for path, is_written in facts.storage.singles[key].paths.items():
+            if path not in split.shares:
+                continue
+            share = split.shares[path]
+            decision.path_uses.setdefault(facts.name_of(key), {})[path] = PathUse(is_written, share=share)
+            if is_written:
+                why = f"is on the network file system {share}; any host that has that can run the service"
+                backup_notices.add(left_out_notice(path, why), key)
+
+
+def _add_backup_notices(facts: Facts, records: PathRecords, backup_notices: Notices) -> None:
+    """Adds a notice for each path that gets no backups because of the host on which it is."""
+    host, mounts = records.host, records.mounts_without_backups()
+    for mount in mounts:
+        notice = records.left_out_notice_of(mount)
+        if notice:
+            backup_notices.add(notice, mount.service)
+    if host.can_record_paths:
+        return
+    for mount in mounts:
+        if facts.name_of(mount.service) in facts.wanted:
+            notice = f"paths get backups at the first 'up' after the managers and {host.name} are upgraded"
+            backup_notices.add(notice, mount.service)
+
+
+def _notices_of_left_out_paths(facts: Facts) -> list[str]:
+    """Returns a notice for each written path that the Compose file alone keeps from having its own backups."""
+    notices = Notices()
+    for mount in facts.storage.host_paths:
+        if not mount.has_data or not mount.left_out or facts.name_of(mount.service) not in facts.wanted:
+            continue
+        parents = sorted(path for path in facts.paths_to_record() if is_below(mount.path, path))
+        if parents and mount.service in facts.storage.singles:
+            notices.add(f"{mount.path} is backed up with {parents[0]}", mount.service)
+        else:
+            notices.add(left_out_notice(mount.path, mount.left_out), mount.service)
+    return notices.lines()

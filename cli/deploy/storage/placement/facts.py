@@ -1,0 +1,199 @@
+"""The facts from which ``up`` places a project's data. Pure.
+
+A group lists its services by their keys in the Compose file, such as ``db``. Everything else here uses their names
+in the swarm, such as ``shop_db``.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group, Storage
+from pyswarm.cli.composefile.convert.names import service_name
+from pyswarm.common.docker.recorded_paths import PathUse
+from pyswarm.common.types.hosts import PathDetails, PathState
+
+
+class Host(NamedTuple):
+    """A node of the swarm, and what it has at the paths that the project mounts."""
+
+    id: str
+    name: str
+    #: The placement constraint that selects this node alone.
+    constraint: str
+    #: Why the node takes no tasks, such as ``down``. Empty if it takes tasks.
+    why_unavailable: str
+    #: Why the node did not report its ``path_states``. Empty if it did.
+    error: str
+    path_states: Mapping[str, PathState]
+    path_details: Mapping[str, PathDetails]
+    #: False if the node's release is too old to fill a volume from a directory of the client.
+    can_fill_volumes: bool
+    #: False if the release of the node or of a manager is too old to record paths as volumes.
+    can_record_paths: bool
+
+    def details(self, path: str) -> PathDetails:
+        """Returns what the swarm knows about a path of this host, such as its record."""
+        return self.path_details.get(path) or PathDetails()
+
+    def has_data(self, path: str) -> bool:
+        """Returns whether the host has reported a file, or a directory with content, at the path."""
+        return self.path_states.get(path) is PathState.DATA
+
+    def has_empty_directory(self, path: str) -> bool:
+        """Returns whether the host has reported an empty directory at the path."""
+        return self.path_states.get(path) is PathState.EMPTY
+
+    def lacks_data(self, path: str) -> bool:
+        """Returns whether the host has reported that the path is missing or empty. A silent host may have data."""
+        return self.path_states.get(path) in (PathState.MISSING, PathState.EMPTY)
+
+
+class VolumeCopy(NamedTuple):
+    """A volume or a recorded path on one node. Several nodes can have a volume of the same name."""
+
+    node_id: str
+    hostname: str
+    #: The services that keep their data in this copy.
+    users: tuple[str, ...]
+    #: False for a volume that only the node's engine knows, and the managers do not.
+    is_recorded: bool
+
+
+class WantedService(NamedTuple):
+    """A service of the Compose file that is active in this ``up``."""
+
+    #: The sources of its mounts: names of volumes, and paths.
+    mount_sources: frozenset[str]
+    #: The service in whose network namespace it runs. Empty if it has its own.
+    network_owner: str
+    #: False if this ``up`` neither creates nor updates the service, as with ``--no-deps``.
+    is_sent: bool
+    #: True for the job of ``compose run``.
+    is_one_off: bool
+
+    @property
+    def claims_data(self) -> bool:
+        """Whether this ``up`` makes the service an owner of its paths. A one-off job only visits others' data."""
+        return self.is_sent and not self.is_one_off
+
+
+class DeployedService(NamedTuple):
+    """What an earlier ``up`` has decided for a service that is in the swarm."""
+
+    #: The constraint that was added for the service's data. Empty if there is none.
+    pin: str
+    #: The services with which its first task had to be placed.
+    partners: tuple[str, ...]
+    path_uses: Mapping[str, PathUse]
+
+
+class Facts(NamedTuple):
+    """Everything that the decision depends on."""
+
+    project: str
+    storage: Storage
+    wanted: Mapping[str, WantedService]
+    deployed: Mapping[str, DeployedService]
+    #: The copies of all volumes and recorded paths in the swarm, by the volume's name or the path.
+    copies: Mapping[str, Sequence[VolumeCopy]]
+    #: All nodes, the oldest first. Empty if no group needs a host, or if the managers are too old to list them.
+    hosts: Sequence[Host] = ()
+    #: The IDs of the nodes that meet a service's own constraints, by the service's name.
+    allowed_node_ids: Mapping[str, frozenset[str]] = {}
+    #: The IDs of the nodes that have no room for a group with new data, by the group's ``services``.
+    full_node_ids: Mapping[tuple[str, ...], frozenset[str]] = {}
+    #: Whether all managers keep services that share a volume on one host. Those of release 0.3 do not.
+    managers_keep_groups: bool = False
+
+    def name_of(self, key: str) -> str:
+        """Returns the name in the swarm of the service that has this key in the Compose file."""
+        return service_name(self.project, key)
+
+    def all_names(self, group: Group) -> list[str]:
+        """Returns the names of all the group's services, including those of inactive profiles."""
+        return [self.name_of(key) for key in group.services]
+
+    def wanted_keys(self, group: Group) -> list[str]:
+        """Returns the keys of the group's services that are active in this ``up``."""
+        return [key for key in group.services if self.name_of(key) in self.wanted]
+
+    def wanted_names(self, group: Group) -> list[str]:
+        """Returns the names of the group's services that are active in this ``up``."""
+        return [self.name_of(key) for key in self.wanted_keys(group)]
+
+    def allowed_hosts(self, group: Group) -> list[Host]:
+        """Returns the hosts that meet the constraints of all the group's active services."""
+        hosts = list(self.hosts)
+        for name in self.wanted_names(group):
+            hosts = [host for host in hosts if host.id in self.allowed_node_ids[name]]
+        return hosts
+
+    def pin_of(self, group: Group) -> str:
+        """Returns the constraint that an earlier ``up`` has added for the group's data, or an empty text."""
+        for name in self.all_names(group):
+            if name in self.deployed and self.deployed[name].pin:
+                return self.deployed[name].pin
+        return ""
+
+    def deployed_path_use(self, path: str) -> PathUse | None:
+        """Returns how the deployed services use a path, or None if none of their labels names the path."""
+        for service in reversed(list(self.deployed.values())):
+            if path in service.path_uses:
+                return service.path_uses[path]
+        return None
+
+    def existing_volumes(self, group: Group) -> dict[str, Sequence[VolumeCopy]]:
+        """Returns the copies of those of the group's volumes that exist on some host, by the volume's name."""
+        return {volume: self.copies[volume] for volume in group.volumes if volume in self.copies}
+
+    def unrecorded_volumes(self, group: Group) -> list[str]:
+        """Returns the group's volumes that exist on some host, but of which the managers have no record."""
+        unrecorded = []
+        for volume, copies in self.existing_volumes(group).items():
+            if not any(copy.is_recorded for copy in copies):
+                unrecorded.append(volume)
+        return unrecorded
+
+    def directories_to_seed(self, group: Group) -> list[Directory]:
+        """Returns the client's directories that an active service of the group mounts, and that have no volume."""
+        mounted: set[str] = set()
+        for name in self.wanted_names(group):
+            mounted |= self.wanted[name].mount_sources
+        directories = []
+        for volume in group.volumes:
+            if volume in self.storage.directories and volume in mounted and volume not in self.copies:
+                directories.append(self.storage.directories[volume])
+        return directories
+
+    def is_new(self, group: Group) -> bool:
+        """Returns whether this ``up`` creates one of the group's services, or seeds one of its volumes."""
+        has_new_service = any(name not in self.deployed for name in self.wanted_names(group))
+        return has_new_service or bool(self.directories_to_seed(group))
+
+    def is_recorded_for(self, group: Group, path: str, host: Host) -> bool:
+        """Returns whether a record says that the host has the group's current data at the path."""
+        details = host.details(path)
+        return not details.is_outdated and any(name in details.services for name in self.all_names(group))
+
+    def hosts_with_records(self, group: Group) -> dict[str, list[Host]]:
+        """Returns the hosts on which the group's paths are recorded, by path. Other paths are left out."""
+        hosts_by_path = {}
+        for path in group.paths:
+            hosts = [host for host in self.hosts if self.is_recorded_for(group, path, host)]
+            if hosts:
+                hosts_by_path[path] = hosts
+        return hosts_by_path
+
+    def paths_to_record(self) -> set[str]:
+        """Returns the paths that the Compose file wants to have backed up and moved like volumes."""
+        return {mount.path for mount in self.storage.host_paths if mount.is_wanted}
+
+
+def written_paths(group: Group) -> list[str]:
+    """Returns the paths of the host to which the group's services write."""
+    return [path for path, is_written in group.paths.items() if is_written]
+
+
+def hostnames(hosts: Iterable[Host]) -> str:
+    """Returns the names of the hosts for a message, separated by commas."""
+    return ", ".join(host.name for host in hosts)

@@ -1,0 +1,160 @@
+"""Asks the swarm for the facts from which ``up`` places a project's data. It changes nothing."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.convert.stack import Stack
+from pyswarm.cli.deploy.storage.placement.decide import groups_needing_room
+from pyswarm.cli.deploy.storage.placement.facts import DeployedService, Facts, Host, VolumeCopy, WantedService
+from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
+from pyswarm.cli.shared.errors import Unsupported
+from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
+from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths
+from pyswarm.common.types import hosts as api
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service, Volume
+
+Spec = dict[str, Any]
+
+_HOSTS_ROUTE = "/pyswarm/stacks/hosts"
+_PLAIN_HOSTNAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+
+
+def complete_volumes(client: Client) -> list[Volume]:
+    """Returns the swarm's volumes, without those whose restore or first filling has not succeeded."""
+    volumes = client.get("/pyswarm/volumes")["Volumes"]
+    return [volume for volume in volumes if volume["Pyswarm"].get("Restore") not in ("running", "failed")]
+
+
+def gather_facts(
+    client: Client,
+    stack: Stack,
+    storage: Storage,
+    deployed: Mapping[str, Service],
+    skipped: Collection[str],
+    volumes: Sequence[Volume],
+) -> Facts:
+    """Returns the facts for a stack. The hosts are asked only about the groups whose placement depends on them."""
+    specs = {spec["Name"]: spec for spec in stack.services}
+    facts = Facts(
+        project=stack.name,
+        storage=storage,
+        wanted={name: _wanted_service(spec, is_sent=name not in skipped) for name, spec in specs.items()},
+        deployed={name: _deployed_service(service) for name, service in deployed.items()},
+        copies=_copies_by_name(volumes),
+    )
+    facts = _with_hosts(client, facts, specs)
+    return _with_room(client, facts, specs)
+
+
+def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
+    template = spec["TaskTemplate"]
+    return WantedService(
+        mount_sources=frozenset(mount.get("Source", "") for mount in template["ContainerSpec"].get("Mounts", ())),
+        network_owner=template.get("Pyswarm", {}).get("NetworkService", ""),
+        is_sent=is_sent,
+        is_one_off=ONE_OFF_LABEL in spec["Labels"],
+    )
+
+
+def _deployed_service(service: Service) -> DeployedService:
+    labels = service["Spec"].get("Labels") or {}
+    return DeployedService(
+        pin=labels.get(HOST_LABEL, ""),
+        partners=tuple(service["Spec"].get("Pyswarm", {}).get("PlacedWith", ())),
+        path_uses=decode_paths(labels.get(PATHS_LABEL, "{}")),
+    )
+
+
+def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeCopy]]:
+    copies: dict[str, list[VolumeCopy]] = {}
+    for volume in volumes:
+        record = volume["Pyswarm"]
+        users = tuple(claim["ServiceName"] for claim in record["Claims"])
+        is_recorded = bool(users) or "Settings" in record
+        copy = VolumeCopy(record["NodeID"], record["Hostname"], users, is_recorded)
+        copies.setdefault(volume["Name"], []).append(copy)
+    return copies
+
+
+def _with_hosts(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Facts:
+    """Adds the nodes to the facts: which services may run on them, and what they have at the groups' paths."""
+    groups = groups_to_place(facts)
+    if not groups:
+        return facts
+    paths = sorted({path for group in groups for path in group.paths})
+    names = [name for group in groups for name in facts.wanted_names(group)]
+    placements = [{"Constraints": _constraints_of(specs[name])} for name in names]
+    try:
+        nodes = _ask_nodes(client, {"Placements": placements, "Paths": paths})
+    except Unsupported:
+        # Without hosts, the decision refuses every group that needs one.
+        return facts
+
+    allowed_node_ids = {}
+    for position, name in enumerate(names):
+        allowed_node_ids[name] = frozenset(node.id for node in nodes if node.fits[position])
+    hostname_counts = Counter(node.hostname.lower() for node in nodes)
+    return facts._replace(
+        hosts=[_host(node, paths, hostname_counts) for node in nodes],
+        allowed_node_ids=allowed_node_ids,
+        managers_keep_groups=any(node.keeps_groups for node in nodes),
+    )
+
+
+def _with_room(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Facts:
+    """Adds to the facts on which nodes the scheduler finds no room for the groups that get their first host."""
+    full_node_ids = {}
+    # One request for each group, because the leader limits the number of tasks in a request.
+    for group in groups_needing_room(facts):
+        demands = [_scheduling_demands(specs[name]) for name in facts.wanted_names(group)]
+        nodes = _ask_nodes(client, {"Groups": [demands]})
+        full_node_ids[group.services] = frozenset(node.id for node in nodes if not node.has_room[0])
+    return facts._replace(full_node_ids=full_node_ids)
+
+
+def _ask_nodes(client: Client, query: Mapping[str, Any]) -> list[api.Host]:
+    return msgspec.convert(client.post(_HOSTS_ROUTE, query), list[api.Host])
+
+
+def _host(node: api.Host, paths: Sequence[str], hostname_counts: Counter[str]) -> Host:
+    # A constraint by hostname still holds after the host has joined again, which gives it a new ID.
+    if hostname_counts[node.hostname.lower()] == 1 and _PLAIN_HOSTNAME.fullmatch(node.hostname):
+        constraint = f"node.hostname=={node.hostname}"
+    else:
+        constraint = f"node.id=={node.id}"
+    # A node that does not answer has no states, and managers of release 0.4 send no details.
+    return Host(
+        id=node.id,
+        name=node.hostname or node.id,
+        constraint=constraint,
+        why_unavailable=node.state,
+        error=node.error,
+        path_states=dict(zip(paths, node.paths, strict=False)),
+        path_details=dict(zip(paths, node.path_details, strict=False)),
+        can_fill_volumes=not node.outdated,
+        can_record_paths=node.keeps_paths,
+    )
+
+
+def _constraints_of(spec: Spec) -> list[str]:
+    return list(spec["TaskTemplate"].get("Placement", {}).get("Constraints", ()))
+
+
+def _scheduling_demands(spec: Spec) -> Spec:
+    """Returns the parts of a service's spec that decide on which nodes its tasks fit."""
+    template = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Resources")}
+    template["ContainerSpec"] = {"Image": spec["TaskTemplate"]["ContainerSpec"]["Image"]}
+    demands: Spec = {key: value for key, value in spec.items() if key in ("Mode", "EndpointSpec")}
+    demands["TaskTemplate"] = template
+    demands["Labels"] = {PROJECT_LABEL: spec["Labels"].get(PROJECT_LABEL, "")}
+    return demands

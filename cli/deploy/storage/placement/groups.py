@@ -1,0 +1,154 @@
+"""Divides a project's services into the groups that each get one host. Pure.
+
+The Compose file alone says which services share data. The hosts' answers can split such a group in two ways:
+
+- A path on a network file system (a share) is the same on several hosts, so it keeps no services together.
+- A parent directory without a record, such as ``/srv:ro`` above ``/srv/db``, starts on the same host as the paths
+  in it, as with Docker Compose. But the managers can move those paths away, and then each part is placed by
+  itself.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.paths import is_below
+from pyswarm.cli.composefile.cluster.mounts.storage import Group, merged
+from pyswarm.cli.deploy.storage.placement.facts import Facts, Host
+from pyswarm.cli.deploy.storage.placement.pins import needs_host
+
+
+class SplitGroup(NamedTuple):
+    """A group of the Compose file, and what the hosts' answers make of it."""
+
+    whole: Group
+    #: The network file system that a path is on, by path.
+    shares: Mapping[str, str]
+    #: The groups that each get one host. They have an active service, and no paths that are on shares.
+    groups: list[Group]
+
+
+def groups_to_place(facts: Facts) -> list[Group]:
+    """Returns the groups of the Compose file whose placement depends on what the hosts have.
+
+    The others are single services that mount only volumes, which the managers keep with those volumes.
+    """
+    # This function also decides what the hosts are asked, so it must not depend on their answer.
+    facts = facts._replace(managers_keep_groups=False)
+    groups = []
+    for group in facts.storage.groups:
+        if not facts.wanted_names(group):
+            continue
+        joins_existing_volumes = facts.is_new(group) and bool(facts.existing_volumes(group))
+        if group.paths or needs_host(facts, group) or joins_existing_volumes:
+            groups.append(group)
+    return groups
+
+
+def split_groups(facts: Facts) -> list[SplitGroup]:
+    """Returns the groups to place, each split at its shares and at the parents whose paths have moved away."""
+    splits = []
+    shares: dict[str, str] = {}
+    for whole in groups_to_place(facts):
+        # Several groups can read one path. A share that an earlier group has found counts for them too.
+        shares = shares | _find_shares(facts, whole)
+        groups: list[Group] = []
+        for group in merged(_single_services(facts, whole, whole.paths.keys() - shares.keys())):
+            parts = movable_parts(facts, group)
+            groups += parts if _has_come_apart(facts, group, parts) else [group]
+        splits.append(SplitGroup(whole, shares, [group for group in groups if facts.wanted_names(group)]))
+    return splits
+
+
+def movable_parts(facts: Facts, group: Group) -> list[Group]:
+    """Returns the parts of a group that the managers can move separately.
+
+    A parent directory that is only read, left out of backups or too large joins no service to the paths in it.
+    """
+    if not any(host.can_record_paths for host in facts.hosts):
+        return [group]
+    paths_to_record = facts.paths_to_record()
+
+    def is_separate(parent: str, path: str) -> bool:
+        has_own_record = any(is_below(host.details(path).record, parent) for host in facts.hosts)
+        return path in paths_to_record and (parent not in paths_to_record or has_own_record)
+
+    return merged(_single_services(facts, group, group.paths), is_separate)
+
+
+def candidate_hosts(facts: Facts, group: Group, shares: Mapping[str, str]) -> list[Host]:
+    """Returns the hosts that meet the group's constraints and have its shares mounted, or do not answer.
+
+    If no such host has the shares, all hosts that meet the constraints are returned.
+    """
+    allowed = facts.allowed_hosts(group)
+    share_paths = [path for key in group.services for path in facts.storage.singles[key].paths if path in shares]
+    with_shares = []
+    for host in allowed:
+        if host.error or all(host.details(path).share == shares[path] for path in share_paths):
+            with_shares.append(host)
+    return with_shares or allowed
+
+
+def _single_services(facts: Facts, group: Group, kept_paths: Collection[str]) -> list[Group]:
+    """Returns a group for each service of ``group``, with only those of its paths that are in ``kept_paths``."""
+    singles = []
+    for key in group.services:
+        single = facts.storage.singles[key]
+        paths = {path: is_written for path, is_written in single.paths.items() if path in kept_paths}
+        singles.append(single._replace(paths=paths))
+    return singles
+
+
+def _find_shares(facts: Facts, group: Group) -> dict[str, str]:
+    """Returns the network file systems that the group's paths are on, by path."""
+    # Other hosts may have unrelated data at a path, so a group that is pinned asks only its own host.
+    pin = facts.pin_of(group)
+    hosts = [host for host in facts.hosts if host.constraint == pin] or facts.allowed_hosts(group)
+    shares = {}
+    for path in group.paths:
+        if any(host.details(path).record and facts.is_recorded_for(group, path, host) for host in facts.hosts):
+            continue
+        share = _share_at(facts, path, hosts)
+        if share:
+            shares[path] = share
+    return shares
+
+
+def _share_at(facts: Facts, path: str, hosts: Sequence[Host]) -> str:
+    """Returns the network file system that most of the hosts have at the path, or an empty text."""
+    mounting = [host for host in hosts if host.can_record_paths and host.details(path).share]
+    deployed_use = facts.deployed_path_use(path)
+    deployed_share = deployed_use.share if deployed_use is not None else ""
+    # While no host has the share mounted, the service must not start on the empty directory beneath it.
+    if deployed_share and (not mounting or any(host.details(path).share == deployed_share for host in mounting)):
+        return deployed_share
+    if any(host.has_data(path) for host in hosts):
+        mounting = [host for host in mounting if host.has_data(path)]
+    if not mounting:
+        return ""
+    counts = Counter(host.details(path).share for host in mounting)
+    return counts.most_common(1)[0][0]
+
+
+def _has_come_apart(facts: Facts, group: Group, parts: Sequence[Group]) -> bool:
+    """Returns whether a move or a failover has taken one part of the group to another host."""
+    if any(host.details(path).is_outdated for host in facts.hosts for path in group.paths):
+        return True
+    places: set[str] = set()
+    for part in parts:
+        places |= _present_places(facts, part)
+    return len(places) > 1
+
+
+def _present_places(facts: Facts, group: Group) -> set[str]:
+    """Returns the constraints of the hosts to which records, used volumes or a pin hold the group."""
+    node_ids: set[str] = set()
+    for hosts in facts.hosts_with_records(group).values():
+        node_ids.update(host.id for host in hosts)
+    for copies in facts.existing_volumes(group).values():
+        node_ids.update(copy.node_id for copy in copies if copy.users)
+    places = {host.constraint for host in facts.hosts if host.id in node_ids}
+    if facts.pin_of(group):
+        places.add(facts.pin_of(group))
+    return places

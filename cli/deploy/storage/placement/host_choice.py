@@ -1,0 +1,237 @@
+"""Chooses a group's host among its candidates, so that no service starts without data that exists. Pure.
+
+Each step narrows the candidates, and refuses the group if none is left:
+
+1. Hosts with an outdated copy of a path drop out.
+2. The required host is taken, if the group has one (``required_host.py``).
+3. The host must have the group's volumes. A pin decides between hosts that have volumes of the same names.
+4. The host must have the files at the group's paths. A written path is not created while a silent host may have
+   it.
+5. A new service or volume needs a host that takes tasks.
+6. Of several hosts with data, the oldest is taken, so that the choice is the same after ``compose down``. Without
+   data, the host should have a current release, room for the tasks, and the fewest volumes, in that order.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, VolumeCopy, hostnames, written_paths
+from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
+from pyswarm.cli.deploy.storage.placement.pins import needs_host
+from pyswarm.common.types.hosts import PathState
+
+
+class HostChoice(NamedTuple):
+    """A group's host, and a notice for each written path that has data on other hosts too."""
+
+    host: Host
+    notices: list[str]
+
+
+def choose_host(
+    facts: Facts, group: Group, candidates: Sequence[Host], required: Host | None, volume_counts: Counter[str]
+) -> HostChoice:
+    """Returns the group's host. ``volume_counts`` are by the ID of a node. Raises CliError."""
+    if not candidates:
+        raise refusal(group, "no host meets all placement constraints, and the data needs one")
+    if required is None:
+        _refuse_parent_on_several_hosts(facts, group, candidates)
+    current = _without_outdated_copies(facts, group, candidates)
+    current = [_with_records_as_data(facts, group, host) for host in current]
+
+    required_hosts = [host for host in current if required is not None and host.id == required.id]
+    hosts = _with_volumes(facts, group, required_hosts or current)
+    pinned_hosts = [host for host in hosts if host.constraint == facts.pin_of(group)]
+    hosts = pinned_hosts or hosts
+    _refuse_volume_on_several_hosts(facts, group, hosts)
+
+    is_settled = bool(required_hosts or pinned_hosts or facts.existing_volumes(group))
+    # The written paths that decide the host, because nothing else has.
+    deciding_paths = [] if is_settled else written_paths(group)
+    filled_paths = [path for path in group.paths if any(host.has_data(path) for host in current)]
+    _refuse_silent_hosts(group, deciding_paths, hosts)
+    for path in filled_paths:
+        hosts = _with_files(group, path, hosts, current, is_settled=is_settled)
+    for path in group.paths:
+        hosts = [host for host in hosts if host.details(path).record] or hosts
+    for path in deciding_paths:
+        # An empty directory shows where the user has prepared the path.
+        hosts = [host for host in hosts if host.has_empty_directory(path)] or hosts
+
+    available = _available(facts, group, hosts)
+    if filled_paths:
+        chosen = available[0]
+    else:
+        chosen = _best_for_new_data(facts, group, available, volume_counts, writes_paths=bool(deciding_paths))
+    ambiguous_paths = [path for path in deciding_paths if path in filled_paths]
+    return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
+
+
+def _has_outdated_copy(facts: Facts, host: Host, path: str) -> bool:
+    """Returns whether the host's data at the path is from before a move or a failover.
+
+    A parent directory without a record is not outdated itself, even if it contains an outdated copy.
+    """
+    if not host.details(path).is_outdated:
+        return False
+    return path in facts.paths_to_record() or any(other.details(path).record for other in facts.hosts)
+
+
+def _refuse_parent_on_several_hosts(facts: Facts, group: Group, candidates: Sequence[Host]) -> None:
+    """Raises CliError if nothing says which host has the content of a parent directory whose path has moved.
+
+    A move creates the directories above a path on its new host, so both hosts seem to have the parent.
+    """
+    if facts.pin_of(group) or facts.existing_volumes(group):
+        return
+    for path in group.paths:
+        hosts = [host for host in candidates if host.error or host.has_data(path)]
+        contains_moved_path = any(
+            host.details(path).is_outdated and not _has_outdated_copy(facts, host, path) for host in hosts
+        )
+        if contains_moved_path and len(hosts) > 1:
+            raise refusal(
+                group, f"{path} differs on {hostnames(hosts)}, as a path in it has moved: {CHOOSE_A_HOST}"
+            )
+
+
+def _without_outdated_copies(facts: Facts, group: Group, candidates: Sequence[Host]) -> list[Host]:
+    """Returns the candidates that have no outdated copy of the group's paths. Raises CliError if all have one."""
+    hosts = list(candidates)
+    for path in group.paths:
+        current = [host for host in hosts if not _has_outdated_copy(facts, host, path)]
+        if not current:
+            successors = [host for host in facts.hosts if host.details(path).record and host not in hosts]
+            advice = move_advice(path, successors[0], hosts[0]) if successors else "see 'pyswarm status'"
+            raise refusal(
+                group,
+                f"{path} is outdated on {hostnames(hosts)}, and no other host meets the constraints: {advice}",
+            )
+        hosts = current
+    return hosts
+
+
+def _with_records_as_data(facts: Facts, group: Group, host: Host) -> Host:
+    """Returns the host with its recorded paths counted as data, even if it is down or its disk is not mounted."""
+    states = dict(host.path_states)
+    for path in group.paths:
+        record = host.details(path).record
+        if record and (record == path or host.error or facts.is_recorded_for(group, path, host)):
+            states[path] = PathState.DATA
+    return host._replace(path_states=states)
+
+
+def _with_volumes(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
+    """Returns the hosts that have all of the group's existing volumes. Raises CliError if no host has them."""
+    for volume, copies in facts.existing_volumes(group).items():
+        best_copies = _most_trusted(copies)
+        node_ids = {copy.node_id for copy in best_copies}
+        having = [host for host in hosts if host.id in node_ids]
+        if not having:
+            hostname = best_copies[0].hostname
+            raise refusal(
+                group,
+                f"volume {volume} is on {hostname}, but constraints or other data allow only {hostnames(hosts)}: "
+                f"move it with 'pyswarm volume move {hostname}/{volume} {hosts[0].name}'",
+            )
+        hosts = having
+    return hosts
+
+
+def _most_trusted(copies: Sequence[VolumeCopy]) -> Sequence[VolumeCopy]:
+    """Returns the copies that services use, or else those that the managers have recorded, or else all."""
+    used = [copy for copy in copies if copy.users]
+    recorded = [copy for copy in copies if copy.is_recorded]
+    return used or recorded or copies
+
+
+def _refuse_volume_on_several_hosts(facts: Facts, group: Group, hosts: Sequence[Host]) -> None:
+    """Raises CliError if several hosts have the group's volumes, as only the user knows which has the data."""
+    existing = list(facts.existing_volumes(group))
+    if not existing or len(hosts) == 1:
+        return
+    unrecorded = facts.unrecorded_volumes(group)
+    if unrecorded and (facts.is_new(group) or needs_host(facts, group)):
+        raise refusal(
+            group,
+            f"there is a volume {unrecorded[0]} on each of {hostnames(hosts)}: take the one with the data by "
+            f"'pyswarm volume adopt HOST/{unrecorded[0]}', remove the others with 'pyswarm volume rm', "
+            f"or {CHOOSE_A_HOST}",
+        )
+    if needs_host(facts, group):
+        raise refusal(
+            group,
+            f"there is a volume {existing[0]} on each of {hostnames(hosts)}: remove the copies that you do not "
+            f"need with 'pyswarm volume rm', or {CHOOSE_A_HOST}",
+        )
+
+
+def _refuse_silent_hosts(group: Group, paths: Sequence[str], hosts: Sequence[Host]) -> None:
+    """Raises CliError if a host that does not answer may have data at one of these paths."""
+    silent = [host for host in hosts if host.error]
+    if not silent or len(hosts) == 1:
+        return
+    for path in paths:
+        if not any(host.details(path).record for host in hosts):
+            raise refusal(
+                group,
+                f"{silent[0].name} may have {path}, and cannot say ({silent[0].error}): wait, or {CHOOSE_A_HOST}",
+            )
+
+
+def _with_files(
+    group: Group, path: str, hosts: Sequence[Host], candidates: Sequence[Host], *, is_settled: bool
+) -> list[Host]:
+    """Returns the hosts that have data at the path. Raises CliError if only other candidates have it."""
+    having = [host for host in hosts if host.has_data(path)]
+    if not having and is_settled:
+        # A group that has its host already may not have written anything there yet.
+        having = [host for host in hosts if host.path_states.get(path) is not PathState.MISSING]
+    if not having:
+        others = hostnames(host for host in candidates if host.has_data(path))
+        raise refusal(
+            group, f"{path} is on {others}, but other data is on {hostnames(hosts)}: copy it, or {CHOOSE_A_HOST}"
+        )
+    return having
+
+
+def _available(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
+    """Returns the hosts that take tasks. If none does, refuses a new group and returns all hosts otherwise."""
+    available = [host for host in hosts if not host.why_unavailable]
+    if not available and facts.is_new(group):
+        raise refusal(
+            group,
+            f"the data belongs on {hosts[0].name}, which is {hosts[0].why_unavailable}: bring it back, "
+            "see 'pyswarm status'",
+        )
+    return available or hosts
+
+
+def _best_for_new_data(
+    facts: Facts, group: Group, hosts: Sequence[Host], volume_counts: Counter[str], *, writes_paths: bool
+) -> Host:
+    """Returns the host that suits a group best whose paths have no data on any host."""
+    full_node_ids = facts.full_node_ids.get(group.services, frozenset())
+
+    def drawbacks(host: Host) -> tuple[bool, bool, bool, int]:
+        return (
+            not host.can_fill_volumes,
+            host.id in full_node_ids,
+            writes_paths and not host.can_record_paths,
+            volume_counts[host.id],
+        )
+
+    return min(hosts, key=drawbacks)
+
+
+def _notices_of_other_data(group: Group, paths: Sequence[str], hosts: Sequence[Host], chosen: Host) -> list[str]:
+    """Returns a notice for each of the paths if several hosts have data there, which says whose data is used."""
+    if len(hosts) == 1:
+        return []
+    return [
+        f"{', '.join(group.services)}: {path} has data on {hostnames(hosts)}, and that on {chosen.name} is used; "
+        f"otherwise {CHOOSE_A_HOST}"
+        for path in paths
+    ]

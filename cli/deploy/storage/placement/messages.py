@@ -1,0 +1,24 @@
+"""The phrases that several rules of placement use in their refusals and notices. Pure."""
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.deploy.storage.placement.facts import Host
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.volumes.names import on_host
+
+CHOOSE_A_HOST = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
+
+
+def refusal(group: Group, text: str) -> CliError:
+    """Returns the error that refuses a group: the keys of its services, and then the text."""
+    return CliError(f"{', '.join(group.services)}: {text}")
+
+
+def move_advice(path: str, source: Host, target: Host) -> str:
+    """Returns the advice to move the record that contains a path to another host."""
+    ref = on_host(source.name, source.details(path).record or path)
+    return f"move it with 'pyswarm volume move {ref} {target.name}'"
+
+
+def left_out_notice(path: str, why: str) -> str:
+    """Returns the notice that a path gets no backups. ``why`` is a phrase such as "is a socket"."""
+    return f"{path} is left out of backups, as it {why}"

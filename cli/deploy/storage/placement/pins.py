@@ -1,0 +1,67 @@
+"""Says which groups the managers can keep with their data, and which need a pin. Pure.
+
+A pin is a placement constraint that ``up`` adds for a group's data. It is the last resort, because a pinned
+service can neither move nor fail over.
+"""
+
+from collections.abc import Sequence
+
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, written_paths
+
+
+def needs_pin(facts: Facts, group: Group) -> bool:
+    """Returns whether the managers could start one of the group's tasks away from data that the group writes.
+
+    All paths of ``group`` count as paths without a record.
+    """
+    if written_paths(group):
+        return True
+    if not facts.managers_keep_groups:
+        return group.is_shared or _joins_volume_of_others(facts, group)
+    return group.is_shared and (group.has_tmpfs or _has_volume_that_stays_unrecorded(facts, group))
+
+
+def needs_host(facts: Facts, group: Group) -> bool:
+    """Returns whether the group cannot be deployed unless one host suits all of its services and data."""
+    return group.is_shared or needs_pin(facts, group) or bool(facts.directories_to_seed(group))
+
+
+def is_left_to_managers(facts: Facts, group: Group) -> bool:
+    """Returns whether the managers choose the group's host, so that the client need not."""
+    if not facts.managers_keep_groups:
+        return False
+    if group.paths or needs_pin(facts, group) or facts.directories_to_seed(group):
+        return False
+    node_ids = {copy.node_id for copies in facts.existing_volumes(group).values() for copy in copies}
+    if not node_ids or not facts.is_new(group):
+        return True
+    # The client checks a new service against the volumes that exist. If their host was removed from the swarm,
+    # the managers have the better advice.
+    return not node_ids <= {host.id for host in facts.hosts}
+
+
+def is_only_on_some_hosts(path: str, hosts: Sequence[Host]) -> bool:
+    """Returns whether one of the hosts has data at the path, and another one is known to have none."""
+    return any(host.has_data(path) for host in hosts) and any(host.lacks_data(path) for host in hosts)
+
+
+def _joins_volume_of_others(facts: Facts, group: Group) -> bool:
+    """Returns whether the group has come to a volume of other services. Release 0.3 leads no new task there."""
+    users: set[str] = set()
+    for copies in facts.existing_volumes(group).values():
+        for copy in copies:
+            users.update(copy.users)
+    own_names = set(facts.all_names(group))
+    if users <= own_names:
+        return False
+    return own_names.isdisjoint(users) or bool(facts.pin_of(group))
+
+
+def _has_volume_that_stays_unrecorded(facts: Facts, group: Group) -> bool:
+    """Returns whether the group has a volume that the managers do not know, and will not record by themselves."""
+    unrecorded = facts.unrecorded_volumes(group)
+    # The releases that record paths also record a volume, if only one host has a volume of that name.
+    if any(host.can_record_paths for host in facts.hosts):
+        return any(len(facts.copies[volume]) > 1 for volume in unrecorded)
+    return bool(unrecorded)

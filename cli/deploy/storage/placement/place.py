@@ -1,0 +1,53 @@
+"""The steps that place a project's data: gather the facts, decide, and write the decision into the specs."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
+from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.convert.stack import Stack
+from pyswarm.cli.deploy.storage.placement import shadowing
+from pyswarm.cli.deploy.storage.placement.apply import with_placement
+from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed, decide
+from pyswarm.cli.deploy.storage.placement.gather import complete_volumes, gather_facts
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
+
+
+class Placed(NamedTuple):
+    """A stack whose specs have the constraints and labels that its data needs. The caller must fill the ``seeds``
+    and send the ``recordings`` before it sends the services."""
+
+    stack: Stack
+    seeds: list[Seed]
+    notices: list[str]
+    recordings: list[Recording]
+
+
+def place_data(
+    client: Client, stack: Stack, storage: Storage, deployed: Mapping[str, Service], skipped: Collection[str] = ()
+) -> Placed:
+    """Returns where the stack's data and services belong, without changing the swarm.
+
+    ``deployed`` are the stack's services in the swarm, by name. The ``skipped`` services will be neither created
+    nor updated. Raises CliError if a service would start without its data.
+    """
+    if storage.missing:
+        raise storage.missing[0]
+    shadowing.require_sent_files(stack, storage, deployed)
+    may_use_volumes = bool(storage.groups) or any(is_directory(path) for path in storage.sent)
+    volumes = complete_volumes(client) if may_use_volumes else []
+
+    facts = gather_facts(client, stack, storage, deployed, skipped, volumes)
+    decision = decide(facts)
+
+    seeded = [seed.directory for seed in decision.seeds]
+    shadowing.require_unmounted(seeded, deployed)
+    notices = [*decision.notices, *shadowing.check_earlier(stack.name, storage, volumes, seeded)]
+    if may_use_volumes:
+        shadowing.require_same_volumes(stack, storage, seeded, deployed)
+    return Placed(with_placement(stack, decision), decision.seeds, notices, decision.recordings)

@@ -1,0 +1,159 @@
+"""Finds the host that a group must use, and refuses a group that would leave its data behind. Pure.
+
+A group must use the server from which its project is moving in, or else the host on which its paths are recorded.
+"""
+
+from collections.abc import Collection, Sequence
+
+from pyswarm.cli.composefile.cluster.mounts.paths import is_within
+from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, hostnames, written_paths
+from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
+from pyswarm.common.volumes.names import is_path, on_host
+
+_START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that data"
+
+
+def required_host(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+    """Returns the host that the group must use, or None if the group has no such host.
+
+    ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach.
+    """
+    _refuse_records_of_removed_hosts(facts, group)
+    host = _server_of_move_in(facts, group, candidates) or _host_with_records(facts, group, candidates)
+    _refuse_leaving_pinned_host(facts, group, candidates)
+    return host
+
+
+def _refuse_records_of_removed_hosts(facts: Facts, group: Group) -> None:
+    """Raises CliError if one of the group's paths is recorded on a node that was removed from the swarm."""
+    node_ids = {host.id for host in facts.hosts}
+    names = set(facts.wanted_names(group))
+    has_host = bool(facts.hosts_with_records(group) or facts.pin_of(group))
+    for record, copies in facts.copies.items():
+        if not is_path(record) or not any(is_within(path, record) for path in group.paths):
+            continue
+        for copy in copies:
+            # After ``compose down`` a record has no users. It is then the group's, unless the group has a host.
+            is_of_group = not names.isdisjoint(copy.users) if copy.users else not has_host
+            if is_of_group and copy.node_id not in node_ids:
+                raise refusal(
+                    group,
+                    f"{record} is on {copy.hostname}, which has left the swarm: run 'pyswarm node failover "
+                    f"{copy.hostname}', or give the data up with 'pyswarm volume rm --force "
+                    f"{on_host(copy.hostname, record)}'",
+                )
+
+
+def _server_of_move_in(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+    """Returns the server from which the project is moving in, if the group has data there. Raises CliError."""
+    server = next((host for host in facts.hosts if host.id == facts.storage.home), None)
+    has_volumes = bool(facts.existing_volumes(group))
+    if server is None or not (group.paths or has_volumes):
+        return None
+    if server not in candidates:
+        if has_volumes or written_paths(group):
+            raise refusal(group, f"the data is on {server.name}, but constraints or shares rule that host out")
+        return None
+    for path in group.paths:
+        rivals = _other_hosts_with_record(facts, group, path, server)
+        if rivals:
+            ref = on_host(rivals[0].name, rivals[0].details(path).record)
+            raise refusal(
+                group,
+                f"the swarm keeps {path} on {rivals[0].name}: if that on {server.name} is the right data, "
+                f"give the other up with 'pyswarm volume rm {ref}'",
+            )
+    return server
+
+
+def _other_hosts_with_record(facts: Facts, group: Group, path: str, server: Host) -> list[Host]:
+    """Returns the hosts other than ``server`` that have the current data of the path, according to the swarm."""
+    others = [host for host in facts.hosts if host.id != server.id]
+    if server.details(path).is_outdated:
+        successors = [host for host in others if host.details(path).record]
+        if successors:
+            return successors
+    return [host for host in others if facts.is_recorded_for(group, path, host)]
+
+
+def _host_with_records(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+    """Returns the host on which the group's paths are recorded, or None if they have no records.
+
+    If constraints rule that host out, the result is the host to which the user has copied the data. Raises
+    CliError.
+    """
+    hosts_by_path = facts.hosts_with_records(group)
+    if not hosts_by_path:
+        return None
+    first_path, hosts = next(iter(hosts_by_path.items()))
+    for path, hosts_of_path in hosts_by_path.items():
+        common = [host for host in hosts if host in hosts_of_path]
+        if not common:
+            advice = move_advice(path, hosts_of_path[0], hosts[0])
+            raise refusal(
+                group, f"{path} is on {hosts_of_path[0].name}, but {first_path} is on {hosts[0].name}: {advice}"
+            )
+        hosts = common
+    for host in hosts:
+        if host in candidates:
+            return host
+    if not candidates:
+        return None
+    return _host_with_users_copy(facts, group, list(hosts_by_path), hosts[0], candidates)
+
+
+def _host_with_users_copy(
+    facts: Facts, group: Group, paths: Sequence[str], recorded_on: Host, candidates: Sequence[Host]
+) -> Host:
+    """Returns the candidate to which the user has copied the recorded paths. Raises CliError if in doubt."""
+    copied_to = []
+    # The records follow the copy, so all services that use them must be updated in this ``up``.
+    if all(facts.wanted[name].claims_data for name in facts.wanted_names(group)):
+        copied_to = [host for host in candidates if _has_users_copy(host, recorded_on, paths)]
+    if not copied_to:
+        advice = move_advice(paths[0], recorded_on, candidates[0])
+        if facts.deployed_path_use(paths[0]) is not None:
+            advice += " while the deployed service allows both"
+        raise refusal(
+            group,
+            f"{paths[0]} is on {recorded_on.name}, but constraints allow only {hostnames(candidates)}: {advice}",
+        )
+    with_data = [host for host in copied_to if any(host.has_data(path) for path in paths)]
+    if len(with_data) > 1:
+        raise refusal(group, f"{paths[0]} has copies on {hostnames(with_data)}: {CHOOSE_A_HOST}")
+    return with_data[0] if with_data else copied_to[0]
+
+
+def _has_users_copy(host: Host, recorded_on: Host, paths: Collection[str]) -> bool:
+    """Returns whether the host has data that the swarm does not know, wherever ``recorded_on`` may have data."""
+    if not host.can_record_paths:
+        return False
+    for path in paths:
+        if host.details(path).is_outdated or host.details(path).record:
+            return False
+        if not host.has_data(path) and not recorded_on.has_empty_directory(path):
+            return False
+    return True
+
+
+def _refuse_leaving_pinned_host(facts: Facts, group: Group, candidates: Sequence[Host]) -> None:
+    """Raises CliError if a pinned group would start on another host, without what it has written to its paths."""
+    pin = facts.pin_of(group)
+    if not pin or not written_paths(group):
+        return
+    pinned = next((host for host in facts.hosts if host.constraint == pin), None)
+    if pinned is None:
+        name = pin.partition("==")[2]
+        raise refusal(
+            group, f"the data is on {name}, which has left the swarm: let it join again, or {_START_WITHOUT_DATA}"
+        )
+    if not candidates or pinned in candidates:
+        return
+    for path in written_paths(group):
+        if not pinned.lacks_data(path) and not any(host.has_data(path) for host in candidates):
+            raise refusal(
+                group,
+                f"{path} is on {pinned.name}, but constraints allow only {hostnames(candidates)}: "
+                f"copy it, or {_START_WITHOUT_DATA}",
+            )
