@@ -330,6 +330,7 @@ class Manager:
             progress=parts.operations.progress,
             backup_stores=BackupStoreControl(self._store, raft, parts.buckets, parts.store_sync.statuses),
             stores_read=parts.catalog.wait_until_read,
+            surveys=parts.surveys,
             has_replayed=lambda: raft.has_replayed,
         )
         self._control.add_to(server)

@@ -42,6 +42,7 @@ from pyswarm.manager.volume_data.backups.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.metrics import BackupMetrics
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
@@ -105,6 +106,7 @@ class Parts:
         )
         self.logs = LogBroker(store, raft, clock=clock, collectors=collectors)
         self.jobs = JobRunner(store, queries, clock, identity.node_id)
+        self.surveys = Surveys(self.jobs, clock)
         self.operations = OperationLoop(store, clock, self.jobs, KINDS, collectors)
         BackupMetrics(store, clock, collectors)
         DomainMetrics(store, clock, collectors)
@@ -150,8 +152,8 @@ class Parts:
             ("synchronous", self.synchronous),
             ("backup-catalog", self.catalog),
             ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),
-            ("backup-copies", CopyLoop(store, clock, self.catalog.wait_until_read)),
-            ("backups", BackupLoop(store, clock, self.jobs, self._identity.node_id)),
+            ("backup-copies", CopyLoop(store, clock, self.catalog.wait_until_read, self.surveys)),
+            ("backups", BackupLoop(store, clock, self.surveys, self._identity.node_id)),
             ("backupstores", self.store_sync),
             ("zones", ZoneLoop(store, clock)),
             ("certificates", CertificateLoop(store, clock)),

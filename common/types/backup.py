@@ -151,6 +151,8 @@ class BackupOrder(Object, frozen=True):
     reports_pause: bool = False
     #: Of a path: ``Volume.mount_point``.
     mount_point: str = ""
+    #: The node makes no temporary copy of more data than this; 0 is no limit.
+    max_size_bytes: int = 0
 
 
 class BackupSetOrder(Object, frozen=True):
@@ -164,6 +166,8 @@ class BackupSetOrder(Object, frozen=True):
     is_captured: bool = False
     #: Of paths: ``Volume.mount_point``.
     mount_points: dict[str, str] = {}
+    #: As ``BackupOrder.max_size_bytes``.
+    max_sizes_bytes: dict[str, int] = {}
 
 
 class BackupSetResult(Object, frozen=True):

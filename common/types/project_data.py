@@ -1,8 +1,9 @@
 """Requests to back up or restore all data of a Compose project, and their answers. Not stored."""
 
 from datetime import datetime
+from typing import Annotated
 
-from pyswarm.common.types.base import Object
+from pyswarm.common.types.base import Object, Since
 
 
 class ProjectBackupRequest(Object, frozen=True):
@@ -11,6 +12,13 @@ class ProjectBackupRequest(Object, frozen=True):
     is_for_deployment: bool = False
     store: str = ""
     max_pause_s: float = 0.0
+    #: The backup after a move from Docker Compose, of a project whose data has no schedule.
+    is_first: Annotated[bool, Since(6)] = False
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether the user has not asked for the backup, so that it has to spare large data."""
+        return self.is_for_deployment or self.is_first
 
 
 class ProjectRestoreRequest(Object, frozen=True):
@@ -41,5 +49,5 @@ class ProjectData(Object, frozen=True):
     left_out: tuple[Part, ...] = ()
     #: The IDs of the operations that were begun.
     operations: tuple[str, ...] = ()
-    #: Nothing was begun, as this backup is in progress: ask again.
+    #: Nothing was begun, as this backup or measuring is in progress: ask again.
     waits_for: str = ""

@@ -3,34 +3,47 @@
 import msgspec
 from aiohttp import web
 
+from pyswarm.common.compatibility.formats import encode_spec
+from pyswarm.common.types.base import Object
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
+_FIRST_BACKUP = ProjectBackupRequest(is_first=True, max_pause_s=10.0)
+
+
+async def _options(request: web.Request, of: type[Object]) -> Object:
+    return convert(decode_json(await request.read() or b"{}"), of, "the request")
+
 
 async def _answer(
-    request: web.Request, call: calls.Call[pb.ProjectDataRequest, pb.ObjectReply], of: type[msgspec.Struct]
+    request: web.Request, call: calls.Call[pb.ProjectDataRequest, pb.ObjectReply], options: Object
 ) -> web.Response:
-    options = convert(decode_json(await request.read() or b"{}"), of, "the request")
-    asked = pb.ProjectDataRequest(name=request.match_info["name"], options=msgspec.msgpack.encode(options))
+    asked = pb.ProjectDataRequest(name=request.match_info["name"], options=encode_spec(options))
     reply = await (await request.app[BACKEND].control()).call(call, asked)
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=ProjectData)))
 
 
 async def back_up(request: web.Request) -> web.Response:
     """Starts the backups."""
-    return await _answer(request, calls.BACKUP_PROJECT, ProjectBackupRequest)
+    return await _answer(request, calls.BACKUP_PROJECT, await _options(request, ProjectBackupRequest))
+
+
+async def back_up_first(request: web.Request) -> web.Response:
+    """Starts the backups of a project that has moved in and has no schedule. Large data is left out."""
+    return await _answer(request, calls.BACKUP_PROJECT, _FIRST_BACKUP)
 
 
 async def restore(request: web.Request) -> web.Response:
     """Starts the restore. With ``plan`` it only says what that would put back."""
     call = calls.PLAN_RESTORE if flag(request, "plan") else calls.RESTORE_PROJECT
-    return await _answer(request, call, ProjectRestoreRequest)
+    return await _answer(request, call, await _options(request, ProjectRestoreRequest))
 
 
 ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/backup", back_up, "operator"),
+    Route("POST", "/pyswarm/projects/{name}/first-backup", back_up_first, "operator"),
     Route("POST", "/pyswarm/projects/{name}/restore", restore, "operator"),
 )

@@ -71,6 +71,7 @@ from pyswarm.manager.nodes.enginelinks import EngineSockets
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.catalog import StoresRead
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.proto.control.calls import CALLS, SERVICE, Call, Reply, Request
 from pyswarm.proto.errors import abort_with
 from pyswarm.proto.multiplex import STREAM_METHOD
@@ -101,6 +102,7 @@ class ControlServicer:
         engines: EngineSockets,
         backup_stores: BackupStoreControl,
         stores_read: StoresRead,
+        surveys: Surveys,
         status: StatusCollector,
         managers: Managers | None = None,
         progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
@@ -133,7 +135,7 @@ class ControlServicer:
             volume_copies,
             volumes,
             Baselines(store, raft, queries),
-            ProjectDataControl(store, raft),
+            ProjectDataControl(store, raft, surveys),
             ClusterControl(store, raft, CAChanges(identity, clock)),
             EngineReach(store, queries, engines, self._leader, identity.node_id),
             FileControl(store, clock),

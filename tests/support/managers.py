@@ -45,8 +45,10 @@ from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.tasks.dispatcher import Dispatcher, DispatcherServicer
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache, LayerCacheLimits
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
+from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.proto.callbudget import CallBudgetInterceptor
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.roles import RoleInterceptor
@@ -246,6 +248,7 @@ class TestCluster:
             status=status,
             backup_stores=BackupStoreControl(store, raft, Buckets(), list),
             stores_read=lambda _lost_id: asyncio.sleep(0),
+            surveys=Surveys(JobRunner(store, queries, SystemClock(), identity.node_id), SystemClock()),
             managers=self.group(raft) if self.group is not None else None,
         )
         etcd: dict[str, tuple[list[str], bytes, str]] = {}

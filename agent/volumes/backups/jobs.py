@@ -98,6 +98,7 @@ class BackupJobs:
             grants={order.volume: order.grant},
             max_pause_s=order.max_pause_s,
             mount_points={order.volume: order.mount_point},
+            max_sizes_bytes={order.volume: order.max_size_bytes},
         )
         made, _ = await self._back_up(job, alone, errors)
         for error in errors.values():
@@ -160,8 +161,7 @@ class BackupJobs:
             with noting(errors, name):
                 await self._with_restic(grant, VolumeRepository.ensure_created)
         names = order.grants.keys() - errors.keys()
-        opening = self._sources.frozen(names, order.max_pause_s, order.fingerprints, order.mount_points)
-        frozen = await job.held.enter_async_context(opening)
+        frozen = await job.held.enter_async_context(self._sources.frozen(names, order))
         return frozen._replace(errors=errors | frozen.errors)
 
     async def _survey(self, job: Job[list[str]]) -> dict[str, Survey]:

@@ -22,7 +22,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import require_program
-from pyswarm.common.types.backup import Survey
+from pyswarm.common.types.backup import BackupSetOrder, Survey
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import BTRFS, MAX_DEFAULT_BACKUP_BYTES
 
@@ -115,17 +115,16 @@ class Sources:
         return found
 
     @asynccontextmanager
-    async def frozen(
-        self, names: Set[str], max_pause_s: float, fingerprints: Mapping[str, str], mount_points: Mapping[str, str]
-    ) -> AsyncIterator[Frozen]:
-        """The volumes as they are now, which stay so during the block. One that has its fingerprint before and
-        after the others are copied needs no copy. ``mount_points`` are those on which paths have to be."""
+    async def frozen(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
+        """Yields some of an order's volumes as they are now, which stay so during the block. A volume that has its
+        fingerprint before and after the others are copied needs no copy."""
+        fingerprints = order.fingerprints
         unchanged = await self._unchanged(names & fingerprints.keys(), fingerprints)
-        async with self._copied(names - unchanged, max_pause_s, mount_points) as frozen:
+        async with self._copied(names - unchanged, order) as frozen:
             if not frozen.directories or await self._unchanged(unchanged, fingerprints) == unchanged:
                 yield frozen._replace(unchanged=unchanged)
                 return
-        async with self._copied(names, max_pause_s, mount_points) as frozen:
+        async with self._copied(names, order) as frozen:
             yield frozen
 
     async def _unchanged(self, names: Iterable[str], fingerprints: Mapping[str, str]) -> set[str]:
@@ -133,9 +132,8 @@ class Sources:
         return {name for name, each in found.items() if each.fingerprint == fingerprints[name] != ""}
 
     @asynccontextmanager
-    async def _copied(
-        self, names: Set[str], max_pause_s: float, mount_points: Mapping[str, str]
-    ) -> AsyncIterator[Frozen]:
+    async def _copied(self, names: Set[str], order: BackupSetOrder) -> AsyncIterator[Frozen]:
+        max_pause_s, mount_points = order.max_pause_s, order.mount_points
         pause_s = 0.0
         #: Containers may have a path as it was given, or by where its links lead.
         aliases: dict[str, set[str]] = {}
@@ -158,7 +156,7 @@ class Sources:
                 with noting(errors, name):
                     files = await self._volumes.files(name, mount_points.get(name, ""))
                     aliases[name] = {name, str(files.path)} if files.is_host_path else {name}
-                    begun[name] = await self._copy_of(name, files, cleanup)
+                    begun[name] = await self._copy_of(name, files, order.max_sizes_bytes.get(name, 0), cleanup)
             made = await copy_together(begun, pause, errors)
             for name in made:
                 with noting(errors, name):
@@ -169,11 +167,17 @@ class Sources:
                         await self._volumes.files(name, mount_points.get(name, ""))
             yield Frozen({name: begun[name].target for name in made - errors.keys()}, set(), errors, pause_s)
 
-    async def _copy_of(self, name: str, files: Files, cleanup: AsyncExitStack) -> copies.Copy:
+    async def _copy_of(self, name: str, files: Files, max_size_bytes: int, cleanup: AsyncExitStack) -> copies.Copy:
         live = files.path
         if not self._store.has(name):
             rsync, purpose = require_program("rsync"), f"a temporary copy of volume {name}"
-            self.floor.require(self._scratch, purpose, await used_bytes(live, files.excluded))
+            size_bytes = await used_bytes(live, files.excluded)
+            if 0 < max_size_bytes < size_bytes:
+                raise FailedPrecondition(
+                    f"volume {name} has grown beyond the {max_size_bytes / 10**9:g} GB of automatic backups "
+                    "since it was measured: to back it up, give it a schedule of its own"
+                )
+            self.floor.require(self._scratch, purpose, size_bytes)
             scratch = await cleanup.enter_async_context(self.scratch())
             guard = partial(self.floor.guard, scratch, purpose)
             return copies.RsyncCopy(rsync, files, scratch / SOURCE_NAME, guard)

@@ -18,6 +18,23 @@ class _OverLimit(Exception):
     """Ends the walk."""
 
 
+class _HardLinks:
+    """Counts each file once and in full, as a copy does. Its other links may be outside the volume, as those of a
+    media library are in the directory of its downloads."""
+
+    def __init__(self) -> None:
+        #: By file, how many of its links have not been seen yet.
+        self._unseen: dict[bytes, int] = {}
+
+    def is_first(self, file_id: bytes, link_count: int) -> bool:
+        """Notes a link to a file, and returns whether no other link to that file has been seen."""
+        is_first = file_id not in self._unseen
+        unseen = self._unseen.pop(file_id, link_count) - 1
+        if unseen > 0:
+            self._unseen[file_id] = unseen
+        return is_first
+
+
 async def survey(files: Files, limit_bytes: int | None = None) -> Survey:
     """Any change after the return gives another fingerprint, as no program can set a file's change time. A write
     through a memory mapping does so only after the next flush. The walk ends once it is above ``limit_bytes``."""
@@ -31,16 +48,19 @@ async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, f
     """Also returns the time of the latest change."""
     pruned = [word for path in files.excluded for word in ("-path", as_pattern(str(path)), "-prune", "-o")]
     digest, size_bytes, changed_s, rest, is_whole = hashlib.sha256(), 0, 0.0, b"", True
+    hard_links = _HardLinks()
     try:
-        async with started(["find", files.path, *pruned, "-printf", r"%y %b %n %C@ %i %s %P\0"]) as find:
+        async with started(["find", files.path, *pruned, "-printf", r"%y %b %n %D %C@ %i %s %P\0"]) as find:
             while data := await find.stdout.read(PIECE_BYTES):
                 *entries, rest = (rest + data).split(b"\0")
                 for entry in entries:
                     # The blocks of a file also change when it is written back.
-                    kind, blocks, links, identity = entry.split(b" ", 3)
+                    kind, blocks, links, device, identity = entry.split(b" ", 4)
+                    changed, inode, _ = identity.split(b" ", 2)
                     digest.update(identity + b"\0")
-                    size_bytes += int(blocks) * _BLOCK_BYTES // (1 if kind == b"d" else max(int(links), 1))
-                    changed_s = max(changed_s, float(identity.partition(b" ")[0]))
+                    if kind == b"d" or hard_links.is_first(device + b" " + inode, int(links)):
+                        size_bytes += int(blocks) * _BLOCK_BYTES
+                    changed_s = max(changed_s, float(changed))
                 if limit_bytes is not None and size_bytes > limit_bytes:
                     raise _OverLimit
     except _OverLimit:

@@ -1,19 +1,25 @@
 """The first backup of a project that has moved in."""
 
+import time
+
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.project_data.requests import ask, operation
-from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon
+from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.text import escaped
 
-_MAX_PAUSE_S = 10.0
+#: How long the move waits for the data to be measured, or for an earlier backup to end.
+MAX_WAIT_S = 60.0
 
 
 def back_up(client: Client, project: str) -> None:
-    """The project runs by now, so neither a failure nor Ctrl-C keeps the move from its end."""
+    """Backs up the project's data, and warns of the data that has got no backup.
+
+    The project runs by now, so neither a failure nor Ctrl-C keeps the move from its end.
+    """
     try:
-        problems = _problems(client, project)
+        problems = _try_backup(client, project)
     except NoDaemon:
         raise
     except CliError as exc:
@@ -24,15 +30,27 @@ def back_up(client: Client, project: str) -> None:
     warn(None, [escaped(f"not all data is backed up yet: {problem}") for problem in problems])
 
 
-def _problems(client: Client, project: str) -> list[str]:
-    """Within the limits of the schedules, which spare a media library. Without any, it is a manual backup."""
-    answer = ask(client, project, "backup", {"IsForDeployment": True})
+def _try_backup(client: Client, project: str) -> list[str]:
+    """Backs up the data that has a schedule, or all data if none has, and returns what went wrong. The managers
+    leave out large data, such as a media library."""
+    until_s = time.monotonic() + MAX_WAIT_S
+    answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
     if not answer.get("Parts") and not answer.get("LeftOut"):
-        answer = ask(client, project, "backup", {"MaxPause": _MAX_PAUSE_S})
+        try:
+            answer = ask(client, project, "first-backup", None, until_s)
+        except Unsupported:
+            return [
+                "the managers' release cannot leave large data out; to back up all data, whatever its size, run "
+                f"'pyswarm compose -p {project} backup'"
+            ]
     problems = [f"{part['Volume']}: {part['Reason']}" for part in answer.get("LeftOut", ())]
-    if begun := answer.get("Operations", ()):
+    if awaited := answer.get("WaitsFor"):
+        problems.append(f"the {awaited} is still in progress")
+    operation_ids = answer.get("Operations", ())
+    if operation_ids:
         emit("Backing up the data")
-    for ended in (wait_ended(client, operation(client, each)) for each in begun):
+    for operation_id in operation_ids:
+        ended = wait_ended(client, operation(client, operation_id))
         if ended["State"] != "completed":
             problems.append(ended["Error"] or f"the backup of {ended['Name']} was cancelled")
     return problems

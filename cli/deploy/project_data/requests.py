@@ -16,7 +16,8 @@ _BUSY_POLL_S = 0.5
 
 
 def ask(client: Client, project: str, verb: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
-    """Asks again while a backup is in progress, until the monotonic time ``until_s``."""
+    """Returns the answer to a request about a project's data. While the managers wait for a backup or measure the
+    data, it asks again, until the monotonic time ``until_s``."""
     told = ""
     while True:
         answer = client.post(project_path(project, verb), body, **query)

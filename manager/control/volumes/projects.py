@@ -19,6 +19,7 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
@@ -28,30 +29,35 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class ProjectDataControl:
     """Runs on the leader only; every method may raise NotLeader."""
 
-    def __init__(self, store: Store, raft: RaftLeadership) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys) -> None:
         self._store = store
         self._raft = raft
+        self._surveys = surveys
 
     @handles(calls.BACKUP_PROJECT)
     async def back_up(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
-        """Starts the backups, unless an earlier one is in progress."""
+        """Starts the backups, unless an earlier backup or the measuring of the data is in progress."""
         wanted, project = decoded(request.options, ProjectBackupRequest), request.name
         _caller(self._store.view, project)
         if not 0 <= wanted.max_pause_s <= MAX_PAUSE_S:
             raise InvalidArgument(f"the maximum pause must be 0 to {MAX_PAUSE_S} seconds")
         if wanted.store:
             require_store(self._store.view, wanted.store)
-        if not data.volumes_of(self._store.view, project):
+        if not (recorded := data.volumes_of(self._store.view, project)):
             return object_reply(ProjectData())
         await self._store.require_readers(features.PROJECT_BACKUPS)
         await ensure_recovery_key(self._store)
+        sizes_bytes = await self._surveys.measure(backup.to_measure(self._store.view, recorded, wanted))
+        measurements = backup.Measurements(sizes_bytes, frozenset(self._surveys.slow))
 
         def build(tx: Transaction) -> ProjectData:
             caller, volumes = _caller(tx.view, project), data.volumes_of(tx.view, project)
             # Such a user must not pause the containers of others.
             is_limited = caller is not None and bool(caller.stacks)
             shared = [each for each in volumes if is_limited and data.is_shared(tx.view, each, project)]
-            begun = backup.begin(tx, project, [each for each in volumes if each not in shared], wanted)
+            begun = backup.begin(
+                tx, project, [each for each in volumes if each not in shared], wanted, measurements
+            )
             reason = "services of other stacks keep data in it too"
             refused = (data.with_newest_backup(tx.view, each, reason) for each in shared)
             return replace(begun, left_out=(*begun.left_out, *refused))

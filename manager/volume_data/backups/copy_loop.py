@@ -1,6 +1,7 @@
 """The leader's loop that keeps each backup on two hosts, unless it is in an S3 store."""
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -12,8 +13,10 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.volume_data.backups import copy, records, redundancy
+from pyswarm.manager.volume_data.backups import copy, records, redundancy, room
 from pyswarm.manager.volume_data.backups.catalog import StoresRead
+from pyswarm.manager.volume_data.backups.due import needs_of_room
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 
 log = get_logger("backups")
 
@@ -25,9 +28,10 @@ class CopyLoop(StoreLoop):
 
     name = "backup-copies"
 
-    def __init__(self, store: Store, clock: Clock, stores_read: StoresRead) -> None:
+    def __init__(self, store: Store, clock: Clock, stores_read: StoresRead, surveys: Surveys) -> None:
         super().__init__(store, clock)
         self._stores_read = stores_read
+        self._surveys = surveys
         self._check_at_s = 0.0
 
     async def begin(self, view: View) -> None:
@@ -57,9 +61,29 @@ class CopyLoop(StoreLoop):
         if any(redundancy.surplus_copies(store.view)):
             await self._stores_read("")
             await store.update(_drop_surplus, reason="surplus copies of backups")
-        if redundancy.due_batch(store.view, timestamp(self.clock.now())) is not None:
+        if in_the_way := self._in_the_way(store.view, timestamp(self.clock.now())):
             await self._stores_read("")
-            await store.update(_begin_copy, reason="copy of backups")
+            log.warning(
+                "second copies of backups are deleted, as a backup needs their room", count=len(in_the_way)
+            )
+            await store.update(self._make_room, reason="room for a backup")
+        if self._due_batch(store.view, timestamp(self.clock.now())) is not None:
+            await self._stores_read("")
+            await store.update(self._begin_copy, reason="copy of backups")
+
+    def _in_the_way(self, view: View, now: datetime) -> list[Backup]:
+        return room.copies_to_drop(view, needs_of_room(view, now, self._surveys.found), now)
+
+    def _make_room(self, tx: Transaction) -> None:
+        for backup in self._in_the_way(tx.view, tx.now)[:MAX_CHANGES]:
+            tx.update(records.dropped(backup))
+
+    def _due_batch(self, view: View, now: datetime) -> redundancy.Batch | None:
+        return redundancy.due_batch(view, now, needs_of_room(view, now, self._surveys.found))
+
+    def _begin_copy(self, tx: Transaction) -> None:
+        if (batch := self._due_batch(tx.view, tx.now)) is not None:
+            copy.begin(tx, batch)
 
 
 def _outdated(view: View) -> Iterator[Backup]:
@@ -77,8 +101,3 @@ def _refresh(tx: Transaction) -> None:
 def _drop_surplus(tx: Transaction) -> None:
     for backup in list(redundancy.surplus_copies(tx.view))[:MAX_CHANGES]:
         tx.update(records.dropped(backup))
-
-
-def _begin_copy(tx: Transaction) -> None:
-    if (batch := redundancy.due_batch(tx.view, tx.now)) is not None:
-        copy.begin(tx, batch)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from pyswarm.common.types.backup import (
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.common.volumes.names import on_host
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -66,6 +68,10 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     errors: dict[str, str] = {}
     #: Only for the backups of a project, whose IDs are told before they are stored.
     backup_id: str = ""
+    #: The size of the data; 0 for a manual backup, before which nothing is measured.
+    size_bytes: int = 0
+    #: The node refuses data that has grown beyond this since it was measured; 0 is no limit.
+    max_size_bytes: int = 0
 
     @property
     def members(self) -> list["_Data"]:
@@ -76,6 +82,35 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
         return volume_id(self.node_id, self.spec.name)
 
 
+class _Sizes(records.RepositoryUser, frozen=True, kw_only=True):
+    """The part of ``_Data`` that tells how much is backed up, and where to."""
+
+    size_bytes: int = 0
+    others: tuple["_Sizes", ...] = ()
+
+
+class RunningBackup(NamedTuple):
+    """A volume that an operation backs up. The repository has no place until the operation has chosen one."""
+
+    operation_id: str
+    volume: Volume
+    repository: Repository
+    #: 0 if it is not known.
+    size_bytes: int
+
+
+def running_backups(view: View) -> Iterator[RunningBackup]:
+    """Yields each volume that an unfinished operation backs up."""
+    for op in steps.unfinished(view):
+        if op.spec.kind != records.BACKUP:
+            continue
+        data = steps.data_of(op, _Sizes)
+        by_uid = {member.repository.volume_id: member for member in (data, *data.others)}
+        for volume in filter(None, map(view.volumes.get, op.spec.volumes)):
+            member = by_uid.get(volume.uid, _Sizes())
+            yield RunningBackup(op.id, volume, member.repository, member.size_bytes)
+
+
 def begin(
     tx: Transaction,
     volume: Volume,
@@ -84,23 +119,21 @@ def begin(
     store_name: str = "",
     is_scheduled: bool = False,
     survey: Survey | None = None,
+    size_bytes: int = 0,
 ) -> Operation:
     """Starts a backup. Whatever else is wrong fails the operation, so that a schedule's failures are seen.
-    With a ``survey`` it is one of the default schedule."""
-    data = replace(_data_for(tx, volume, max_pause_s), is_scheduled=is_scheduled, survey=survey)
+    With a ``survey`` it is one of the default schedule. Other schedules give the data's ``size_bytes``."""
+    data = replace(_data_for(tx, volume, max_pause_s), is_scheduled=is_scheduled, size_bytes=size_bytes)
+    if survey is not None:
+        data = replace(data, survey=survey, size_bytes=survey.size_bytes, max_size_bytes=MAX_DEFAULT_BACKUP_BYTES)
     return _begin(tx, [volume], replace(data, store_name=store_name or data.store_name))
 
 
 def begin_set(tx: Transaction, members: Sequence[sets.Member], max_pause_s: float) -> Operation:
     """Starts the scheduled backups of volumes of one node. One that fails holds up no other."""
     first, *others = (
-        replace(
-            _data_for(tx, each.volume, max_pause_s),
-            survey=each.survey if each.is_default else None,
-            member_survey=each.survey,
-            unchanged_id=each.unchanged.id if each.unchanged is not None else "",
-        )
-        for each in members
+        replace(_data_for_member(tx, member, max_pause_s), survey=member.survey if member.is_default else None)
+        for member in members
     )
     return _begin(tx, [each.volume for each in members], replace(first, others=tuple(others)))
 
@@ -112,14 +145,12 @@ def begin_for_project(
     operation's result has their IDs. ``about`` has the labels, and says whether a deployment follows."""
     first, *others = (
         replace(
-            _data_for(tx, each.volume, max_pause_s),
-            store_name=store_name or each.volume.settings.backup_to,
+            _data_for_member(tx, member, max_pause_s),
+            store_name=store_name or member.volume.settings.backup_to,
             is_scheduled=False,
-            member_survey=each.survey,
-            unchanged_id=each.unchanged.id if each.unchanged is not None else "",
             backup_id=new_id(),
         )
-        for each in members
+        for member in members
     )
     data = replace(first, others=tuple(others))
     spec = replace(
@@ -130,6 +161,16 @@ def begin_for_project(
         is_preemptible=about.is_for_deployment,
     )
     return steps.begin(tx, spec, data, _PREPARING)
+
+
+def _data_for_member(tx: Transaction, member: sets.Member, max_pause_s: float) -> _Data:
+    return replace(
+        _data_for(tx, member.volume, max_pause_s),
+        member_survey=member.survey,
+        unchanged_id=member.unchanged.id if member.unchanged is not None else "",
+        size_bytes=member.survey.size_bytes,
+        max_size_bytes=MAX_DEFAULT_BACKUP_BYTES if member.is_default else 0,
+    )
 
 
 def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
@@ -194,6 +235,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             max_pause_s=max_pause_s,
             reports_pause=data.reports_pause,
             mount_point=mount_points.get(data.spec.name, ""),
+            max_size_bytes=data.max_size_bytes,
         )
         job = Order.of(data.node_id, actions.CREATE_BACKUP, order)
         return Run([job], lambda tx, results: _copied(tx, op, data, results[0]))
@@ -204,6 +246,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
         is_captured=bool(op.result),
         mount_points=mount_points,
+        max_sizes_bytes={member.spec.name: member.max_size_bytes for member in data.members},
     )
     if op.step == _CAPTURING:
         return Run(
@@ -248,8 +291,7 @@ def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple
             "remove some with 'pyswarm backup rm'"
         )
     uid, previous = data.repository.volume_id, earlier[-1] if earlier else None
-    size_bytes = data.survey.size_bytes if data.survey is not None else 0
-    repository, _, warning = choose_repository(view, uid, data.node_id, data.store_name, previous, size_bytes)
+    repository, _, warning = choose_repository(view, uid, data.node_id, data.store_name, previous, data.size_bytes)
     # 'backup store add' shows the key. Without a store, nothing else would.
     reminder = _KEY_REMINDER if not earlier and not repository.store else ""
     return records.writable(view, repository), [warning, reminder]

@@ -64,11 +64,16 @@ def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup |
     longer known to be in vain."""
     if size_bytes < volume.exceeded_pause.size_bytes / 2:
         volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)
-    if size_bytes > MAX_DEFAULT_BACKUP_BYTES:
-        return replace(volume, unprotected=Obstacle.TOO_LARGE)
-    if not _fits(view, volume, size_bytes, previous):
-        return replace(volume, unprotected=Obstacle.NO_ROOM)
+    if (obstacle := size_obstacle(view, volume, size_bytes, previous)) is not Obstacle.NONE:
+        return replace(volume, unprotected=obstacle)
     return volume if obstacle_of(volume) is Obstacle.BUSY else replace(volume, unprotected=Obstacle.NONE)
+
+
+def size_obstacle(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Obstacle:
+    """Returns why a volume of that size gets no backup that nobody has asked for, or ``Obstacle.NONE``."""
+    if size_bytes > MAX_DEFAULT_BACKUP_BYTES:
+        return Obstacle.TOO_LARGE
+    return Obstacle.NONE if _fits(view, volume, size_bytes, previous) else Obstacle.NO_ROOM
 
 
 def _fits(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> bool:

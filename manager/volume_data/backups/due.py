@@ -1,6 +1,16 @@
-"""Decides which volumes to survey, to skip and to back up. Pure."""
+"""Decides which volumes to survey, to skip and to back up. Pure.
 
-from collections.abc import Iterator, Mapping, Sequence
+1. No backup starts before the size of its data is known. A survey tells the size before each default backup, each
+   set, and the first backup of any other schedule. Otherwise the latest backup tells it.
+2. A volume that has not changed since its latest backup is skipped.
+3. The volumes of a set take one turn, when the first of them is due.
+4. A node makes one backup at a time. First backups go first, the smallest first, and then the longest overdue.
+5. Large data, such as a media library, delays no first backup of other data. That backup leaves the large members
+   of its set for later, and the members whose survey is slow. It also runs beside a backup of large data.
+6. A first backup waits for the room that second copies give up (``room.py``).
+"""
+
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import NamedTuple
@@ -14,11 +24,11 @@ from pyswarm.common.types.backup import Backup, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle
-from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.stranded import is_gone
-from pyswarm.manager.volume_data.backups import defaults, records, sets
+from pyswarm.manager.volume_data.backups import create, defaults, records, room, sets
 from pyswarm.manager.volume_data.backups.protection import of_present_data
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
 from pyswarm.manager.volume_data.backupstores.choice import free_bytes, has_other_host, stores_of
@@ -32,17 +42,24 @@ REPLACE_AFTER = timedelta(minutes=2)
 
 
 class Surveyed(NamedTuple):
-    """A survey, and when it was ordered."""
+    """A survey, when it was ordered, and how long it took."""
 
     at: datetime
     survey: Survey
+    took: timedelta = timedelta(0)
+
+    @property
+    def ended_at(self) -> datetime:
+        """When its result came."""
+        return self.at + self.took
 
 
 class Start(NamedTuple):
-    """A backup to begin. Only those of the default schedule have a ``survey``."""
+    """A backup to begin. Only those of the default schedule have a ``survey``, and the others a size."""
 
     volume: Volume
     survey: Survey | None = None
+    size_bytes: int = 0
 
 
 class SetStart(NamedTuple):
@@ -75,30 +92,132 @@ class _Scheduled(NamedTuple):
     previous: Backup | None
     can_join: bool
     attempt: Operation | None
+    #: Whether its node's release can survey it.
+    can_survey: bool
+    #: By its recent survey, or else by its latest backup; 0 if it has neither.
+    size_bytes: int = 0
+    #: Its survey, unless that is too old to decide about the next backup.
+    surveyed: Surveyed | None = None
+
+    @property
+    def is_first(self) -> bool:
+        """Whether its schedule has not tried to back it up yet."""
+        return self.latest is None and self.attempt is None
+
+    @property
+    def is_large(self) -> bool:
+        """Whether it is known to be above the limit of the default schedule."""
+        return self.size_bytes > MAX_DEFAULT_BACKUP_BYTES
+
+    @property
+    def need(self) -> room.Need:
+        """The room that its next backup needs."""
+        return room.Need(self.volume, self.size_bytes, self.previous)
 
 
-def plan_backups(view: View, now: datetime, surveyed: Mapping[str, Surveyed], *, makes_sets: bool = True) -> Plan:
-    """The longest overdue volume or set of a node goes first. ``surveyed`` is by the volumes' IDs."""
-    plan, running = Plan(), unfinished(view)
-    backing_up = {each for op in running if op.spec.kind == records.BACKUP for each in op.spec.volumes}
-    busy = {volume.node_id for volume in map(view.volumes.get, backing_up) if volume is not None}
-    locked = {each for op in running for each in op.spec.volumes}
-    turns = (
-        _turn(view, together, now)
-        for together in _divided(view, list(_scheduled(view, now)), makes_sets=makes_sets)
-        if locked.isdisjoint(each.volume.id for each in together)
-    )
-    for turn in sorted(turns, key=lambda turn: turn[0].due_at):
-        first = turn[0]
-        if first.due_at > now:
-            plan.next_at = plan.next_at or first.due_at
-        start: Start | SetStart | None = Start(first.volume)
-        if first.is_default or len(turn) > 1:
-            members = _changed(view, turn, surveyed, now, plan)
-            start = _start(view, turn, members) if members else None
-        if start is not None and first.due_at <= now and first.volume.node_id not in busy:
+def plan_backups(
+    view: View,
+    now: datetime,
+    surveyed: Mapping[str, Surveyed],
+    slow: Set[str] = frozenset(),
+    *,
+    makes_sets: bool = True,
+) -> Plan:
+    """Returns what to do now. ``surveyed`` is by the volumes' IDs, and ``slow`` has the IDs of the volumes whose
+    survey is running and takes long."""
+    locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
+    turns = []
+    for together in _divided(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
+        if locked.isdisjoint(member.volume.id for member in together):
+            turns.append(_without_large(_turn(view, together, now), slow))
+    plan = Plan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
+    busy, busy_with_small = _busy_nodes(view)
+    for turn in sorted(turns, key=_rank):
+        first, start = turn[0], _next_start(view, turn, now, plan)
+        is_busy = first.volume.node_id in (busy_with_small if _is_urgent(turn) else busy)
+        if start is not None and first.due_at <= now and not is_busy:
             plan.starts.setdefault(first.volume.node_id, start)
     return plan
+
+
+def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.Need]:
+    """Returns the measured first backups that have not begun, and the default backups that have found no room."""
+    locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
+    needs = []
+    for scheduled in _with_surveys(view, now, surveyed):
+        volume = scheduled.volume
+        if scheduled.surveyed is None or volume.id in locked or (scheduled.is_default and scheduled.is_large):
+            continue
+        if scheduled.latest is None or (scheduled.is_default and volume.unprotected is Obstacle.NO_ROOM):
+            needs.append(scheduled.need)
+    return needs
+
+
+def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[_Scheduled]:
+    """Returns the volumes that have a schedule, each with what is known of its size."""
+    volumes = []
+    for scheduled in _scheduled(view, now):
+        found = surveyed.get(scheduled.volume.id)
+        if found is not None and _is_recent(found, scheduled, now):
+            scheduled = scheduled._replace(surveyed=found, size_bytes=found.survey.size_bytes)
+        elif scheduled.latest is not None:
+            scheduled = scheduled._replace(size_bytes=scheduled.latest.snapshot.size_bytes)
+        volumes.append(scheduled)
+    return volumes
+
+
+def _busy_nodes(view: View) -> tuple[set[str], set[str]]:
+    """Returns the IDs of the nodes that make a backup, and of those that make a backup without large data."""
+    busy, large = set(), set()
+    running = list(create.running_backups(view))
+    for backup in running:
+        busy.add(backup.volume.node_id)
+        if backup.size_bytes > MAX_DEFAULT_BACKUP_BYTES or backup.volume.unprotected is Obstacle.TOO_LARGE:
+            large.add(backup.operation_id)
+    return busy, {backup.volume.node_id for backup in running if backup.operation_id not in large}
+
+
+def _is_urgent(turn: Sequence[_Scheduled]) -> bool:
+    """Returns whether a turn has a first backup, and no large data."""
+    return any(member.is_first for member in turn) and not any(member.is_large for member in turn)
+
+
+def _rank(turn: Sequence[_Scheduled]) -> tuple[bool, int, datetime]:
+    """Returns the key that sorts turns by rule 4."""
+    if _is_urgent(turn):
+        return False, sum(member.size_bytes for member in turn), turn[0].due_at
+    return True, 0, turn[0].due_at
+
+
+def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
+    """Returns a turn without the members that would delay the first backup of another member. They stay due, so
+    the whole set follows that backup."""
+    quick = []
+    for member in turn:
+        is_slow = member.surveyed is None and member.volume.id in slow
+        # A large member of the default schedule gets no backup. It leaves the set once that is stored.
+        if not is_slow and (member.is_default or not member.is_large):
+            quick.append(member)
+    if not any(member.is_first and not member.is_large for member in quick):
+        return turn
+    return [quick[0]._replace(due_at=turn[0].due_at), *quick[1:]]
+
+
+def _next_start(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) -> Start | SetStart | None:
+    """Returns the backup that a turn needs, or None if it needs none or cannot begin yet. The surveys and updates
+    that have to come first go into the plan."""
+    first = turn[0]
+    needs_survey = first.is_default or len(turn) > 1 or (first.latest is None and first.can_survey)
+    if not needs_survey:
+        return Start(first.volume, size_bytes=first.size_bytes)
+    members = _changed(view, turn, now, plan)
+    if not members:
+        return None
+    for member in turn:
+        # The default schedule begins no backup without room in any case.
+        if member.latest is None and not member.is_default and room.is_being_made(view, member.need, now):
+            return None
+    return _start(view, turn, members)
 
 
 def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -> Iterator[list[_Scheduled]]:
@@ -121,20 +240,19 @@ def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Sc
     return [each for each in by_time if is_slow_due or not sets.is_slow(each.volume)]
 
 
-def _changed(
-    view: View, turn: Sequence[_Scheduled], surveyed: Mapping[str, Surveyed], now: datetime, plan: Plan
-) -> list[sets.Member]:
+def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) -> list[sets.Member]:
     """The volumes with their surveys, if any needs a backup and all can have one. All else goes into the plan."""
     first, volumes = turn[0], [each.volume for each in turn]
-    found = [surveyed[each.volume.id] for each in turn if _is_recent(surveyed.get(each.volume.id), each, now)]
+    found = [member.surveyed for member in turn if member.surveyed is not None]
     if len(found) < len(turn):
-        # Those that are due soon come along, so that a node's idle volumes end up in one job.
+        # Those that are due soon come along, so that a node's idle volumes end up in one transaction.
         is_soon = first.latest is not None and first.due_at <= now + first.every / 2
         if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
-            plan.surveys.setdefault(first.volume.node_id, []).extend(volumes)
+            missing = [member.volume for member in turn if member.surveyed is None]
+            plan.surveys.setdefault(first.volume.node_id, []).extend(missing)
         return []
     members, updates = [], []
-    for each, (_, survey) in zip(turn, found, strict=True):
+    for each, (_, survey, _) in zip(turn, found, strict=True):
         unchanged = each.latest if each.latest is not None and _is_unchanged(view, each.latest, survey) else None
         members.append(sets.Member(each.volume, survey, each.is_default, unchanged))
         if each.is_default and unchanged is None:
@@ -145,7 +263,9 @@ def _changed(
     kept = [member.unchanged for member in members if member.unchanged is not None]
     if len(kept) == len(members):
         if len(kept) == 1 or sets.is_one_set(kept):
-            plan.updates += [replace(backup, unchanged_at=at) for backup, (at, _) in zip(kept, found, strict=True)]
+            plan.updates += [
+                replace(backup, unchanged_at=at) for backup, (at, _, _) in zip(kept, found, strict=True)
+            ]
             return []
         # Only a new backup records that they show one moment.
         smallest = min(members, key=lambda member: member.survey.size_bytes)
@@ -160,7 +280,9 @@ def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.Member]) -
     has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)
     if len(members) == 1 or not has_room:
         # Backups of different moments are better than none.
-        return Start(first.volume, first.survey if first.is_default else None)
+        if first.is_default:
+            return Start(first.volume, first.survey)
+        return Start(first.volume, size_bytes=first.survey.size_bytes)
     return SetStart(sorted(members, key=lambda each: each.volume.spec.name), _max_pause_s(view, turn))
 
 
@@ -178,10 +300,10 @@ def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
     return min(map(allowed_s, sets.by_writers(view, (each.volume for each in turn))))
 
 
-def _is_recent(found: Surveyed | None, each: _Scheduled, now: datetime) -> bool:
-    if found is None:
-        return False
-    return found.at <= now < found.at + each.every and (each.latest is None or found.at > each.latest.fresh_at)
+def _is_recent(found: Surveyed, scheduled: _Scheduled, now: datetime) -> bool:
+    """Returns whether a survey has ended within the volume's interval, and has begun after its latest backup."""
+    is_after_backup = scheduled.latest is None or found.at > scheduled.latest.fresh_at
+    return is_after_backup and found.at <= now < found.ended_at + scheduled.every
 
 
 def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
@@ -202,7 +324,8 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
         own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
         is_default = defaults.applies(view, volume, own)
         reads = read_by(view.nodes.find(volume.node_id).description)
-        if is_default and reads < features.DEFAULT_BACKUPS:
+        can_survey = reads >= features.DEFAULT_BACKUPS
+        if is_default and not can_survey:
             continue
         if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
             latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
@@ -223,7 +346,7 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
         # After a failure the store may be full, and no task is paused to find that out again.
         previous = None if _has_failed(attempt) else max(own, key=lambda backup: backup.made_at, default=None)
         can_join = reads >= features.BACKUP_SETS and sets.can_join(view, volume, own)
-        yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt)
+        yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt, can_survey)
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:

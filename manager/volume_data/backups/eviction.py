@@ -42,7 +42,7 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
         ended = (op.updated_at for op in (prunings.get(lock_of(backup)) for backup in here) if op is not None)
         if any(backup.is_removed for backup in here) or any(now < at + REPORT_WITHIN for at in ended):
             continue
-        spare = _also_elsewhere(view, node_id, evicted) or [
+        spare = also_elsewhere(view, node_id, evicted) or [
             backup for backup in here if backup.is_default and backup.original_id not in needed
         ]
         evicted += sorted(spare, key=lambda backup: backup.made_at)[: (len(spare) + 1) // 2]
@@ -67,8 +67,9 @@ def evict(tx: Transaction) -> None:
         tx.create(completed(Operation(id=new_id(), spec=spec, warnings=(warning,))))
 
 
-def _also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup]) -> list[Backup]:
-    """The node's backups that stay good on another host that is up, and is not their volume's."""
+def also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup] = ()) -> list[Backup]:
+    """Returns the node's backups, oldest first, that are also good on another host that is up and is not their
+    volume's host. The ``evicted`` copies count as gone."""
     homes, leaving = {volume.uid: volume.node_id for volume in view.volumes.values()}, {b.id for b in evicted}
     listed = [backup for backup in records.listed(view) if backup.id not in leaving]
     safe = {

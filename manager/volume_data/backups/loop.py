@@ -22,7 +22,6 @@ from pyswarm.manager.volume_data.backups.due import Plan, SetStart, plan_backups
 from pyswarm.manager.volume_data.backups.eviction import evict, evicted_backups
 from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
-from pyswarm.manager.volume_data.operations.jobs import JobRunner
 
 log = get_logger("backups")
 
@@ -36,10 +35,11 @@ class BackupLoop(StoreLoop):
 
     name = "backups"
 
-    def __init__(self, store: Store, clock: Clock, jobs: JobRunner, node_id: str) -> None:
+    def __init__(self, store: Store, clock: Clock, surveys: Surveys, node_id: str) -> None:
         super().__init__(store, clock)
         self._node_id = node_id
-        self._surveys = Surveys(jobs, clock, self._check_soon)
+        self._surveys = surveys
+        surveys.on_news = self._check_soon
         self._check_at_s = 0.0
         self._has_changed = True
         #: The volumes whose removal their backups do not show yet.
@@ -99,8 +99,8 @@ class BackupLoop(StoreLoop):
             await store.update(partial(_begin_pruning, self._node_id), reason="backup pruning")
         self._surveys.forget_removed(store.view)
         plan = self._plan(store.view, now)
-        for node_id, volumes in plan.surveys.items():
-            self._surveys.order(node_id, volumes)
+        for volumes in plan.surveys.values():
+            self._surveys.order(volumes)
         if plan.updates:
             await store.update(self._store_surveys, reason="volumes surveyed")
         for _ in plan.starts:
@@ -146,7 +146,8 @@ class BackupLoop(StoreLoop):
         self._offset_s, self._followed_at = offset_s, timestamp(now_s)
 
     def _plan(self, view: View, now: datetime) -> Plan:
-        return plan_backups(view, now, self._surveys.found, makes_sets=self.store.can_store(features.BACKUP_SETS))
+        makes_sets = self.store.can_store(features.BACKUP_SETS)
+        return plan_backups(view, now, self._surveys.found, self._surveys.slow, makes_sets=makes_sets)
 
     def _store_surveys(self, tx: Transaction) -> None:
         for updated in self._plan(tx.view, tx.now).updates[:MAX_CHANGES]:
@@ -157,9 +158,12 @@ class BackupLoop(StoreLoop):
         for start in self._plan(tx.view, tx.now).starts.values():
             if isinstance(start, SetStart):
                 return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
-            volume, survey = start
+            volume, survey, size_bytes = start
             max_pause_s = volume.settings.backup_max_pause_s if survey is None else defaults.max_pause_s(volume)
-            return create.begin(tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey).spec.volumes
+            op = create.begin(
+                tx, volume, max_pause_s=max_pause_s, is_scheduled=True, survey=survey, size_bytes=size_bytes
+            )
+            return op.spec.volumes
         return ()
 
 

@@ -42,6 +42,11 @@ def lock_of(backup: Backup) -> str:
     return f"{repository.store}/{repository.node_id}/{repository.directory}"
 
 
+def node_of(lock: str) -> str:
+    """Returns the ID of the node in a result of ``lock_of``, which is empty for an S3 store."""
+    return lock.split("/")[1]
+
+
 def next_step(view: View, op: Operation) -> Run:
     """There is one job, or none if the store or the node that had the repository was removed."""
     data = steps.data_of(op, _Data)

@@ -4,7 +4,7 @@ Each copy is a ``Backup`` of its own, so that stores, pruning and verification t
 """
 
 import hashlib
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Callable, Iterator, Sequence, Set
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -15,7 +15,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.stranded import is_gone
-from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups import records, room
 from pyswarm.manager.volume_data.backups.due import is_holder_lost
 from pyswarm.manager.volume_data.backups.eviction import FULL_BYTES
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
@@ -41,13 +41,18 @@ def lock_of(volume_id: str, node_id: str = "") -> str:
     return f"copy/{volume_id}/{node_id}"
 
 
-def due_batch(view: View, now: datetime) -> Batch | None:
-    """What to copy now. The swarm runs one copy at a time, and lets drains and all else go first."""
+def due_batch(view: View, now: datetime, needs: Sequence[room.Need]) -> Batch | None:
+    """Returns what to copy now. The swarm runs one copy at a time, and lets drains and all else go first. The
+    copy leaves room for the backups in ``needs``."""
     running = unfinished(view)
     if any(op.spec.kind in (records.COPY, DRAIN) for op in running):
         return None
     used, attempts = records.uids_of(running), latest_operations(view, records.COPY)
     leaving = _leaving(view)
+
+    def reserved_bytes(node_id: str, copy_bytes: int) -> int:
+        return room.reserved_bytes(view, needs, node_id, copy_bytes, now)
+
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
         if uid in used or _has_just_failed(attempts.get(lock_of(uid)), now):
             continue
@@ -58,7 +63,7 @@ def due_batch(view: View, now: datetime) -> Batch | None:
                 each.made_at + (COPY_SCHEDULED_AFTER if may_wait and each.is_scheduled else COPY_AFTER)
                 for each in sources
             )
-            if due_at <= now and (batch := _batch(view, sources, is_needed=False)) is not None:
+            if due_at <= now and (batch := _batch(view, sources, reserved_bytes)) is not None:
                 return batch
     return None
 
@@ -88,7 +93,7 @@ def batch_for_drain(view: View, node_id: str) -> Batch | None:
     leaving = _leaving(view)
     for avoided in (leaving, set()):
         for sources in records.by_repository(only_on(view, node_id, avoided)).values():
-            if (batch := _batch(view, sources, is_needed=True, avoided=avoided)) is not None:
+            if (batch := _batch(view, sources, None, avoided)) is not None:
                 return batch
     return None
 
@@ -111,9 +116,16 @@ def surplus_copies(view: View) -> Iterator[Backup]:
 
 
 def _batch(
-    view: View, sources: Sequence[Backup], *, is_needed: bool, avoided: Set[str] = frozenset()
+    view: View,
+    sources: Sequence[Backup],
+    reserved_bytes: Callable[[str, int], int] | None,
+    avoided: Set[str] = frozenset(),
 ) -> Batch | None:
-    """Unless the copy ``is_needed``, it must leave the target room for other backups."""
+    """Returns the next of ``sources`` to copy with the best target that has room, or None.
+
+    ``reserved_bytes`` tells how much a copy of some size has to leave free on a node. It is None for a drain,
+    whose copies are about to be the only ones.
+    """
     source, own = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
     home_ids = {volume.node_id for volume in view.volumes.values() if volume.uid == source.volume_id}
     stocked = {each.repository for each in own if each.is_good}
@@ -145,9 +157,10 @@ def _batch(
         needed_bytes = sum(each.snapshot.added_bytes for each in backups)
         if target not in stocked:
             needed_bytes = max(needed_bytes, size_bytes)
-        if not is_needed:
-            # A plain volume is copied on its own host before each backup.
-            needed_bytes = 2 * needed_bytes + (size_bytes if node.id in home_ids else 0)
+        if reserved_bytes is not None:
+            # A plain volume is copied on its own host before each backup, also before a manual one.
+            own_bytes = size_bytes if node.id in home_ids else 0
+            needed_bytes = 2 * needed_bytes + max(own_bytes, reserved_bytes(node.id, needed_bytes))
         if free_bytes(view, node.id) > needed_bytes + FULL_BYTES:
             return Batch(backups, target)
     return None

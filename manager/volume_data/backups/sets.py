@@ -28,6 +28,7 @@ class Member(NamedTuple):
 
     volume: Volume
     survey: Survey
+    #: Whether the limits of the default schedule apply.
     is_default: bool
     #: The backup that has its present data, if there is one.
     unchanged: Backup | None = None

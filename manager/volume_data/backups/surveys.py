@@ -1,15 +1,19 @@
-"""Has nodes survey their volumes before default backups.
+"""Has nodes survey their volumes, so that the size of the data is known before a backup starts.
 
-That is a job without an operation, so that an unchanged volume costs no entry in any list.
-A new leader asks again.
+- Each volume has a job of its own, so that its result waits for no other volume. The job belongs to no operation,
+  so that an unchanged volume costs no entry in any list.
+- A node begins a few surveys at a time. A survey that takes long, as that of a media library does, counts as slow.
+  It goes on, but nothing waits for it any more.
+- Nothing is stored. A new leader asks again.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from datetime import timedelta
 
 from pyswarm.common.errors import NotLeader, PyswarmError
 from pyswarm.common.ids import new_id
-from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Volume, timestamp
@@ -23,47 +27,104 @@ from pyswarm.proto import jobs as actions
 log = get_logger("backups")
 
 RETRY_S = 30.0
+SLOW_AFTER_S = 5.0
+#: Slow surveys do not count.
+_MAX_AT_ONCE_PER_NODE = 4
+#: Long enough to see a survey become slow, and well within the timeout of a call to the leader.
+_MAX_MEASURING_S = SLOW_AFTER_S + 1
+#: A client that repeats its request gets the surveys that ended meanwhile.
+_REUSE_FOR = timedelta(seconds=10)
 
 
 class Surveys:
-    """``on_found`` is called when a node has answered."""
+    """The leader's surveys. All keys are the IDs of volumes, unless they are named otherwise."""
 
-    def __init__(self, jobs: JobRunner, clock: Clock, on_found: Callable[[], None]) -> None:
+    def __init__(self, jobs: JobRunner, clock: Clock) -> None:
         self._jobs = jobs
         self._clock = clock
-        self._on_found = on_found
         self._tasks = TaskGroupOwner("surveys")
-        self._running: dict[str, asyncio.Task[None]] = {}
-        #: By the volumes' IDs.
+        self._slots_by_node: dict[str, asyncio.Semaphore] = {}
+        #: The surveys that have neither ended nor become slow, each with the ID of its node.
+        self._awaited: dict[str, str] = {}
+        self._changed = asyncio.Event()
+        #: The latest result for each volume.
         self.found: dict[str, Surveyed] = {}
+        #: The volumes whose survey is slow, and still running.
+        self.slow: set[str] = set()
+        #: Called once all surveys of a node have ended or are slow, so that one transaction stores their results.
+        self.on_news: Callable[[], None] = lambda: None
 
-    def order(self, node_id: str, volumes: Sequence[Volume]) -> None:
-        """Has a node survey these volumes, unless it is still at others."""
-        if node_id not in self._running:
-            self._running[node_id] = self._tasks.spawn(self._ask(node_id, volumes), "survey")
+    def order(self, volumes: Iterable[Volume]) -> None:
+        """Starts a survey of each volume, unless that volume's survey is running already."""
+        for volume in volumes:
+            if volume.id not in self._awaited and volume.id not in self.slow:
+                self._awaited[volume.id] = volume.node_id
+                self._tasks.spawn(self._survey(volume), "survey")
+
+    async def measure(self, volumes: Sequence[Volume]) -> dict[str, int]:
+        """Returns the present size of each volume in bytes. It waits a few seconds at most, and leaves out the
+        volumes whose surveys have not ended by then."""
+        now = timestamp(self._clock.now())
+
+        def present_sizes() -> dict[str, int]:
+            sizes_bytes = {}
+            for volume in volumes:
+                found = self.found.get(volume.id)
+                if found is not None and found.ended_at >= now - _REUSE_FOR:
+                    sizes_bytes[volume.id] = found.survey.size_bytes
+            return sizes_bytes
+
+        measured = present_sizes()
+        self.order(volume for volume in volumes if volume.id not in measured)
+        until_s = self._clock.monotonic() + _MAX_MEASURING_S
+        while any(volume.id in self._awaited for volume in volumes) and self._clock.monotonic() < until_s:
+            await wait_at_most(self._changed, self._clock, until_s - self._clock.monotonic())
+        return measured | present_sizes()
 
     def forget_removed(self, view: View) -> None:
-        """A new volume of the same name has the same ID."""
-        self.found = {volume_id: each for volume_id, each in self.found.items() if volume_id in view.volumes}
+        """Forgets the results for removed volumes, as a new volume of the same name has the same ID."""
+        self.found = {volume_id: found for volume_id, found in self.found.items() if volume_id in view.volumes}
 
     async def stop(self) -> None:
-        """Forgets everything."""
+        """Cancels all surveys, and forgets all results."""
         await self._tasks.stop()
-        self._tasks, self._running, self.found = TaskGroupOwner("surveys"), {}, {}
+        self._tasks = TaskGroupOwner("surveys")
+        self._slots_by_node, self._awaited, self.found, self.slow = {}, {}, {}, set()
 
-    async def _ask(self, node_id: str, volumes: Sequence[Volume]) -> None:
-        at = timestamp(self._clock.now())
-        order = Order.of(node_id, actions.SURVEY_VOLUMES, [volume.spec.name for volume in volumes])
+    async def _survey(self, volume: Volume) -> None:
+        """Runs a volume's survey when its node has a free slot, and gives the slot up if the survey is slow."""
+        ended = asyncio.Event()
+        async with self._slots_by_node.setdefault(volume.node_id, asyncio.Semaphore(_MAX_AT_ONCE_PER_NODE)):
+            self._tasks.spawn(self._ask(volume), "survey job").add_done_callback(lambda _task: ended.set())
+            await wait_at_most(ended, self._clock, SLOW_AFTER_S)
+        del self._awaited[volume.id]
+        if not ended.is_set():
+            self.slow.add(volume.id)
+            self._announce(volume.node_id)
+            await ended.wait()
+            self.slow.remove(volume.id)
+        self._announce(volume.node_id)
+
+    def _announce(self, node_id: str) -> None:
+        """Wakes those who wait for the surveys of a node."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+        if node_id not in self._awaited.values():
+            self.on_news()
+
+    async def _ask(self, volume: Volume) -> None:
+        """Has the volume's node do the job, and keeps the result."""
+        name, began_at = volume.spec.name, timestamp(self._clock.now())
         try:
-            (answer,) = await self._jobs.run(new_id(), 0, [order])
-            by_name = result_of(actions.SURVEY_VOLUMES, answer)
-            # The backup of a volume that cannot be surveyed fails with the reason.
-            self.found |= {volume.id: Surveyed(at, by_name.get(volume.spec.name, Survey())) for volume in volumes}
+            (answer,) = await self._jobs.run(
+                new_id(), 0, [Order.of(volume.node_id, actions.SURVEY_VOLUMES, [name])]
+            )
+            # The backup of a volume that is missing or damaged then fails with the reason.
+            survey = result_of(actions.SURVEY_VOLUMES, answer).get(name, Survey())
         except NotLeader:
-            return
+            await self._clock.sleep(RETRY_S)  # The loop that would order it again is about to be stopped.
         except PyswarmError as exc:
-            log.warning("the volumes of a node cannot be surveyed", node=node_id, reason=str(exc))
+            log.warning("a volume cannot be surveyed", volume=name, node=volume.node_id, reason=str(exc))
             await self._clock.sleep(RETRY_S)
-        finally:
-            del self._running[node_id]
-        self._on_found()
+        else:
+            self.found[volume.id] = Surveyed(began_at, survey, timestamp(self._clock.now()) - began_at)

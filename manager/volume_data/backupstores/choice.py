@@ -71,7 +71,7 @@ def choose_repository(
             hashlib.sha256(f"{volume_id} {node.id}".encode()).digest(),
         )
 
-    if (best := min(_other_hosts(view, volume_node_id), key=rank, default=None)) is not None:
+    if (best := min(other_hosts(view, volume_node_id), key=rank, default=None)) is not None:
         return Choice(Repository(node_id=best.id, volume_id=volume_id), has_room(best.id))
     warning = (
         "the backup is on the same host as the volume, and is lost with it: no other node can keep it. "
@@ -89,7 +89,7 @@ def free_bytes(view: View, node_id: str) -> float:
 
 def has_other_host(view: View, volume_node_id: str) -> bool:
     """Whether any other node can keep backups now."""
-    return any(_other_hosts(view, volume_node_id))
+    return any(other_hosts(view, volume_node_id))
 
 
 def is_elsewhere(view: View, repository: Repository, volume_node_id: str) -> bool:
@@ -98,7 +98,8 @@ def is_elsewhere(view: View, repository: Repository, volume_node_id: str) -> boo
     return bool(repository.store) or is_other
 
 
-def _other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
+def other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
+    """Yields the nodes that can keep backups now, except the volume's own."""
     return (node for node in view.nodes.values() if node.id != volume_node_id and keeps_backups(node))
 
 

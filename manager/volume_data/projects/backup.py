@@ -1,16 +1,28 @@
-"""Starts the backups of all data of a project: one operation for each set. Pure."""
+"""Starts the backups of all data of a project: one operation for each set. Pure.
 
-from collections.abc import Sequence
+A backup that the user has asked for takes all data, whatever its size. These rules are for an *automatic* backup,
+which ``up`` takes before a deployment or after a move from Docker Compose:
+
+1. It takes only data whose size is known: from a survey that has just ended, from the volume's size limit, or, if
+   the survey is slow, from the latest backup.
+2. It leaves out data above the limit of the default schedule. The exception is data with a schedule of its own
+   that has had its first backup, which may take hours.
+3. The other data does not wait for a slow survey. If there is no other data, the client is told to ask again.
+"""
+
+from collections.abc import Mapping, Sequence, Set
+from typing import NamedTuple
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup, Survey
 from pyswarm.common.types.operation import OperationSpec
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData
 from pyswarm.common.types.volume import Obstacle
-from pyswarm.common.volumes.settings import has_snapshots
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES, has_snapshots
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.volume_data.backups import create, defaults, records, sets
@@ -18,31 +30,71 @@ from pyswarm.manager.volume_data.backups.protection import of_present_data
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.projects import data
 
+_LIMIT = f"{MAX_DEFAULT_BACKUP_BYTES // 10**9} GB"
 _OBSTACLES = {
     Obstacle.BUSY: "it changes too fast for the default schedule's pause",
-    Obstacle.TOO_LARGE: "it is too large for the default schedule",
+    Obstacle.TOO_LARGE: f"it is larger than the {_LIMIT} of automatic backups",
     Obstacle.NO_ROOM: "there is no room for it",
 }
+_LEFT_TO_SCHEDULE = f"it is larger than {_LIMIT}, so its first backup is left to its schedule"
+_NOT_MEASURED = "its size is not known yet"
+_MAX_NAMED = 3
 
 
-def begin(tx: Transaction, project: str, volumes: Sequence[Volume], request: ProjectBackupRequest) -> ProjectData:
-    """The answer has each volume with the backup that it had before."""
-    view, is_for_deployment = tx.view, request.is_for_deployment
-    backups = records.by_volume(records.existing(view, view.backups.values()))
-    if is_for_deployment:
-        volumes = [each for each in volumes if defaults.interval_s(view, each, backups.get(each.uid, ()))]
-    if running := data.running_backup(view, volumes):
-        return ProjectData(parts=tuple(data.with_newest_backup(view, v) for v in volumes), waits_for=running)
-    reasons = {v.id: _obstacle(view, v, backups.get(v.uid, ()), is_for_deployment) for v in volumes}
-    parts = [data.with_newest_backup(view, volume, reasons[volume.id]) for volume in volumes]
-    ready = [volume for volume in volumes if not reasons[volume.id]]
-    # A schedule that allows no pause cannot be part of a set.
-    alone = [v for v in ready if is_for_deployment and not sets.can_join(view, v, backups.get(v.uid, ()))]
-    about = OperationSpec(labels={STACK_LABEL: project}, is_for_deployment=is_for_deployment)
+class Measurements(NamedTuple):
+    """What the surveys of ``to_measure`` have found so far, by the volumes' IDs."""
+
+    sizes_bytes: Mapping[str, int]
+    #: The volumes whose survey takes too long to be waited for.
+    slow: Set[str]
+
+
+class _Candidate(NamedTuple):
+    """A volume that a request covers, and its existing backups."""
+
+    volume: Volume
+    backups: Sequence[Backup]
+    #: Whether the default schedule covers it.
+    is_default: bool
+
+
+def to_measure(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[Volume]:
+    """Returns those of a project's volumes whose present size decides whether the request takes them."""
+    if not request.is_automatic:
+        return []
+    candidates = _candidates(view, volumes, request)
+    return [candidate.volume for candidate in candidates if _needs_survey(view, candidate)]
+
+
+def begin(
+    tx: Transaction,
+    project: str,
+    volumes: Sequence[Volume],
+    request: ProjectBackupRequest,
+    measurements: Measurements,
+) -> ProjectData:
+    """Starts the backups, unless they have to wait. The answer has each volume with the backup that it had
+    before."""
+    view, candidates = tx.view, _candidates(tx.view, volumes, request)
+    reasons = {
+        candidate.volume.id: _why_left_out(view, candidate, request, measurements) for candidate in candidates
+    }
+    if awaited := _awaited(view, candidates, reasons, measurements):
+        parts = [data.with_newest_backup(view, candidate.volume) for candidate in candidates]
+        return ProjectData(parts=tuple(parts), waits_for=awaited)
+    parts, ready = [], []
+    for candidate in candidates:
+        reason = reasons[candidate.volume.id]
+        if not reason and (op := steps.running_on(view, candidate.volume.id)) is not None:
+            reason = f"the {steps.title(op)} is in progress"
+        parts.append(data.with_newest_backup(view, candidate.volume, reason))
+        if not reason:
+            ready.append(candidate)
+    about = OperationSpec(labels={STACK_LABEL: project}, is_for_deployment=request.is_for_deployment)
     operations = []
-    for together in [*sets.divided(view, [v for v in ready if v not in alone]), *([each] for each in alone)]:
-        members = [_member(view, each, backups.get(each.uid, ()), is_for_deployment) for each in together]
-        max_pause_s = _scheduled_pause_s(members) if is_for_deployment else request.max_pause_s
+    for together in _sets_of(view, ready, request):
+        members = [_member(view, candidate, request, measurements) for candidate in together]
+        max_pause_s = _scheduled_pause_s(members) if request.is_for_deployment else request.max_pause_s
         operations.append(create.begin_for_project(tx, members, max_pause_s, request.store, about).id)
     return ProjectData(
         parts=tuple(part for part in parts if not part.reason),
@@ -51,27 +103,118 @@ def begin(tx: Transaction, project: str, volumes: Sequence[Volume], request: Pro
     )
 
 
-def _obstacle(view: View, volume: Volume, backups: Sequence[Backup], is_for_deployment: bool) -> str:
+def _candidates(view: View, volumes: Sequence[Volume], request: ProjectBackupRequest) -> list[_Candidate]:
+    """Returns the volumes that a request covers: before a deployment, only those that have a schedule."""
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+    candidates = []
+    for volume in volumes:
+        own = backups.get(volume.uid, ())
+        if not request.is_for_deployment or defaults.interval_s(view, volume, own):
+            candidates.append(_Candidate(volume, own, defaults.applies(view, volume, own)))
+    return candidates
+
+
+def _host_obstacle(view: View, volume: Volume) -> str:
+    """Returns why a volume's host cannot back it up, or an empty text."""
     if is_lost(view, volume):
         return "it is missing on its host" if volume.is_missing else "its host is down"
     if read_by(view.nodes.find(volume.node_id).description) < features.PROJECT_BACKUPS:
         return "its host runs an earlier release of pyswarm"
-    if (op := steps.running_on(view, volume.id)) is not None:
-        return f"the {steps.title(op)} is in progress"
-    is_default = is_for_deployment and defaults.applies(view, volume, backups)
-    return _OBSTACLES.get(defaults.obstacle_of(volume), "") if is_default else ""
+    return ""
 
 
-def _member(view: View, volume: Volume, backups: Sequence[Backup], is_for_deployment: bool) -> sets.Member:
-    """A user's backup never expires, so no scheduled one can stand for it."""
-    usable = (each for each in of_present_data(volume, backups) if records.is_reachable(view, each.repository))
-    comparable = (each for each in usable if each.fingerprint and is_for_deployment)
-    latest = max(comparable, key=lambda backup: backup.made_at, default=None)
-    return sets.Member(volume, Survey(), defaults.applies(view, volume, backups), latest)
+def _stored_obstacle(candidate: _Candidate) -> str:
+    """Returns why the default schedule has given a volume up, or an empty text."""
+    return _OBSTACLES.get(defaults.obstacle_of(candidate.volume), "") if candidate.is_default else ""
+
+
+def _has_no_size_limit(candidate: _Candidate) -> bool:
+    """Returns whether a volume has a schedule of its own, and has had its first backup."""
+    return bool(candidate.volume.settings.backup_every_s and candidate.backups)
+
+
+def _needs_survey(view: View, candidate: _Candidate) -> bool:
+    """Returns whether only a survey can tell if an automatic backup may take a volume."""
+    if _host_obstacle(view, candidate.volume) or _stored_obstacle(candidate) or _has_no_size_limit(candidate):
+        return False
+    return not 0 < candidate.volume.settings.size_bytes <= MAX_DEFAULT_BACKUP_BYTES
+
+
+def _size_bytes(candidate: _Candidate, measurements: Measurements) -> int | None:
+    """Returns the size of a volume's data, or None if neither a survey nor a backup tells it."""
+    if candidate.volume.id in measurements.sizes_bytes:
+        return measurements.sizes_bytes[candidate.volume.id]
+    if backups := of_present_data(candidate.volume, candidate.backups):
+        return max(backups, key=lambda backup: backup.made_at).snapshot.size_bytes
+    return None
+
+
+def _why_left_out(
+    view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
+) -> str:
+    """Returns why a request does not take a volume, or an empty text."""
+    volume = candidate.volume
+    if (reason := _host_obstacle(view, volume)) or not request.is_automatic:
+        return reason
+    if not _needs_survey(view, candidate):
+        return _stored_obstacle(candidate)
+    size_bytes = _size_bytes(candidate, measurements)
+    if size_bytes is None:
+        return _NOT_MEASURED
+    if volume.settings.backup_every_s:
+        return _LEFT_TO_SCHEDULE if size_bytes > MAX_DEFAULT_BACKUP_BYTES else ""
+    previous = max(candidate.backups, key=lambda backup: backup.made_at, default=None)
+    return _OBSTACLES.get(defaults.size_obstacle(view, volume, size_bytes, previous), "")
+
+
+def _awaited(
+    view: View, candidates: Sequence[_Candidate], reasons: Mapping[str, str], measurements: Measurements
+) -> str:
+    """Returns the title of the backup or of the surveys that have to end first, or an empty text."""
+    taken = [candidate.volume for candidate in candidates if not reasons[candidate.volume.id]]
+    if running := data.running_backup(view, taken):
+        return running
+    unmeasured = [candidate.volume for candidate in candidates if reasons[candidate.volume.id] == _NOT_MEASURED]
+    if taken:
+        unmeasured = [volume for volume in unmeasured if volume.id not in measurements.slow]
+    if unmeasured:
+        return f"measuring of {abridged([data.shown(view, volume) for volume in unmeasured], _MAX_NAMED)}"
+    return ""
+
+
+def _sets_of(
+    view: View, candidates: Sequence[_Candidate], request: ProjectBackupRequest
+) -> list[list[_Candidate]]:
+    """Returns the volumes by the operations that back them up."""
+    joining, alone = {}, []
+    for candidate in candidates:
+        # A schedule that allows no pause cannot be part of a set.
+        if request.is_for_deployment and not sets.can_join(view, candidate.volume, candidate.backups):
+            alone.append([candidate])
+        else:
+            joining[candidate.volume.id] = candidate
+    divided = sets.divided(view, [candidate.volume for candidate in joining.values()])
+    return [[joining[volume.id] for volume in together] for together in divided] + alone
+
+
+def _member(
+    view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
+) -> sets.Member:
+    """Returns a volume as the member of a set, with the backup that stands for it if it has not changed."""
+    volume, latest = candidate.volume, None
+    # A user's backup never expires, so no scheduled backup can stand for it.
+    if request.is_for_deployment:
+        backups = of_present_data(volume, candidate.backups)
+        comparable = [b for b in backups if b.fingerprint and records.is_reachable(view, b.repository)]
+        latest = max(comparable, key=lambda backup: backup.made_at, default=None)
+    survey = Survey(size_bytes=_size_bytes(candidate, measurements) or 0)
+    is_limited = request.is_automatic and not volume.settings.backup_every_s
+    return sets.Member(volume, survey, is_limited, latest)
 
 
 def _scheduled_pause_s(members: Sequence[sets.Member]) -> float:
-    """The shortest of their schedules' limits. Snapshots have none: a short pause aligns several."""
-    plain = [each for each in members if not has_snapshots(each.volume.settings)]
-    limits_s = (sets.pause_limit_s(each.volume, is_default=each.is_default) for each in plain)
+    """Returns the shortest pause that the members' schedules allow. Volumes with snapshots have no such limit, and
+    a short pause aligns several of them."""
+    plain = [member for member in members if not has_snapshots(member.volume.settings)]
+    limits_s = (sets.pause_limit_s(member.volume, is_default=member.is_default) for member in plain)
     return min(limits_s, default=defaults.SHORT_PAUSE_S)

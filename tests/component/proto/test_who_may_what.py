@@ -305,6 +305,7 @@ FOR_OPERATORS = (
     *("POST /pyswarm/backups/{ref}/verify", "POST /pyswarm/backups/{ref}/download"),
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
     *("POST /pyswarm/projects/{name}/backup", "POST /pyswarm/projects/{name}/restore"),
+    "POST /pyswarm/projects/{name}/first-backup",
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
     *(f"POST /pyswarm/volumes/{{name}}/{verb}" for verb in ("baseline", "compare", "sync")),
     "GET /pyswarm/volumes/{name}/baseline",

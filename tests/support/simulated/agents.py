@@ -51,6 +51,8 @@ class Network(QueryBroker):
         self._hosts, self._rng = hosts, rng
         self.failures: list[BaseException] = []
         self._jobs: dict[tuple[str, str], tuple[int, JobStatus]] = {}
+        #: When each job that takes time was first ordered, by its key and sequence.
+        self._began_s: dict[tuple[str, int], float] = {}
 
     def reach(self, node_id: str) -> Host:
         node = self._store.view.nodes.get(node_id)
@@ -88,8 +90,13 @@ class Network(QueryBroker):
         if order.sequence < sequence:
             raise Unavailable("a later job has replaced this one")
         if order.sequence > sequence:
+            job = Job(host, order, self.reach)
+            if duration_s := job.duration_s():
+                began_s = self._began_s.setdefault((order.key, order.sequence), self._clock.monotonic())
+                if self._clock.monotonic() < began_s + duration_s:
+                    return JobStatus()
             try:
-                status = JobStatus(ended=True, result=Job(host, order, self.reach).run())
+                status = JobStatus(ended=True, result=job.run())
             except PyswarmError as exc:
                 status = JobStatus(ended=True, error=str(exc), error_code=exc.code)
             except Exception as exc:  # noqa: BLE001 - the leader's loops would only log it

@@ -40,6 +40,9 @@ class Directory:
     is_foreign: bool = False
     options: dict[str, str] = field(default_factory=dict)
     used_bytes: int = 1
+    #: How long it takes to measure it, and to back it up.
+    survey_s: float = 0.0
+    backup_s: float = 0.0
     #: Its data at the moment of the last set.
     snapshot: Data = ()
     inode: int = field(default_factory=lambda: next(_inodes))

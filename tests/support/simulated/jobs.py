@@ -39,6 +39,7 @@ from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volumes.epochs import restored_replica
 from pyswarm.common.volumes.names import is_path
+from pyswarm.proto import jobs as actions
 from support.simulated.host import Data, Directory, Host, Standby, origin_of
 
 
@@ -58,6 +59,20 @@ class Job:
         takes = get_type_hints(method).get("order")
         result = method(msgspec.msgpack.decode(self._order.body, type=takes)) if takes else method()
         return b"" if result is None else msgspec.msgpack.encode(result)
+
+    def duration_s(self) -> float:
+        """Returns how long the host works on the job before its effect happens."""
+        action, body = self._order.action, self._order.body
+        if action == actions.SURVEY_VOLUMES.name:
+            names = msgspec.msgpack.decode(body, type=list[str])
+            return sum(self._volumes.get(name, Directory()).survey_s for name in names)
+        if action == actions.CREATE_BACKUP.name:
+            names = [msgspec.msgpack.decode(body, type=BackupOrder).volume]
+        elif action == actions.CREATE_BACKUP_SET.name:
+            names = list(msgspec.msgpack.decode(body, type=BackupSetOrder).grants)
+        else:
+            return 0.0
+        return sum(self._volumes.get(name, Directory()).backup_s for name in names)
 
     def _peer(self) -> "Job":
         assert self._order.stream is not None
@@ -257,9 +272,10 @@ class Job:
     def _store(self, order: BackupOrder, captured: Data | None) -> BackupResult:
         snapshot_id = hashlib.sha256(new_id().encode()).hexdigest()
         data = self._host.directory(order.volume).data if captured is None else captured
+        size_bytes = self._volumes.get(order.volume, Directory()).used_bytes
         self._snapshots(order)[snapshot_id] = data
         self._host.unreported.setdefault(self._order.key, set()).add(snapshot_id)
-        return BackupResult(snapshot=Snapshot(id=snapshot_id))
+        return BackupResult(snapshot=Snapshot(id=snapshot_id, size_bytes=size_bytes))
 
     def _unchanged(self, order: BackupSetOrder) -> tuple[str, ...]:
         surveys = self.backup_survey(list(order.fingerprints))

@@ -57,6 +57,7 @@ from pyswarm.manager.tasks.scheduler import Scheduler
 from pyswarm.manager.volume_data.backups.catalog import BackupCatalog
 from pyswarm.manager.volume_data.backups.copy_loop import CopyLoop
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.kinds import KINDS
@@ -158,6 +159,7 @@ class World:
         raft: Any = SoleLeader()
         collectors = CollectorRegistry()
         jobs = JobRunner(store, queries, clock, node_id)
+        surveys = Surveys(jobs, clock)
         operations = OperationLoop(store, clock, jobs, KINDS, collectors)
         catalog = BackupCatalog(store, clock, queries.use_store)
         self.drbd.leader = SynchronousLoop(store, raft, clock, queries)
@@ -174,8 +176,8 @@ class World:
             self.drbd.leader,
             catalog,
             VerificationLoop(store, clock, node_id),
-            CopyLoop(store, clock, catalog.wait_until_read),
-            BackupLoop(store, clock, jobs, node_id),
+            CopyLoop(store, clock, catalog.wait_until_read, surveys),
+            BackupLoop(store, clock, surveys, node_id),
         ):
             self._leader.spawn(loop.run(), loop.name)
         no_logs: Any = None
@@ -194,6 +196,7 @@ class World:
             engines=EngineSockets(EngineLinks(store, clock), self._folder),
             backup_stores=BackupStoreControl(store, raft, Buckets(), list),
             stores_read=catalog.wait_until_read,
+            surveys=surveys,
             status=self.status,
             progress=operations.progress,
         )

@@ -11,6 +11,7 @@ from pyswarm.agent.engine import PathUser
 from pyswarm.agent.volumes.backups import sources
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types.backup import BackupSetOrder
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume
 from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
@@ -218,6 +219,27 @@ async def test_a_large_library_is_not_walked_again(host: PathHost, monkeypatch: 
     filled(host.srv / "media" / "db", "new")
     second = await host.sources.surveys([media, database])
     assert (second[media], second[database] != first[database]) == (first[media], True)
+
+
+async def test_a_file_with_hard_links_is_measured_once_and_in_full(host: PathHost) -> None:
+    media, downloads = filled(host.srv / "media"), filled(host.srv / "downloads")
+
+    async def size_bytes() -> int:
+        return (await host.sources.surveys([str(media)]))[str(media)].size_bytes
+
+    (media / "film").write_bytes(b"x" * 200_000)
+    unlinked_bytes = await size_bytes()
+    (downloads / "film").hardlink_to(media / "film")
+    (media / "same-film").hardlink_to(media / "film")
+    assert await size_bytes() == pytest.approx(unlinked_bytes, abs=1000)
+
+
+async def test_data_that_has_outgrown_its_limit_is_not_copied(host: PathHost) -> None:
+    media, database = str(filled(host.srv / "media", "x" * 200_000)), str(filled(host.srv / "db"))
+    order = BackupSetOrder(grants={}, max_sizes_bytes={media: 100_000, database: 100_000})
+    async with host.sources.frozen({media, database}, order) as frozen:
+        assert frozen.directories.keys() == {database}
+        assert "has grown beyond" in str(frozen.errors[media])
 
 
 async def test_a_link_in_received_data_gives_a_task_nothing_else(host: PathHost) -> None:

@@ -21,6 +21,7 @@ from pyswarm.manager.resources.volume_records import VolumeIndex, volume_id
 from pyswarm.manager.volume_data.backups import create, records, restore
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
 from pyswarm.manager.volume_data.backups.metrics import BackupMetrics
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 
@@ -90,7 +91,7 @@ async def test_a_failed_restore_leaves_no_volume(world: World) -> None:
     world.swarm.hosts[0].on_job("backup.discard", discard)
     await world.back_up("a" * 64)
     world.swarm.cluster.owner.spawn(
-        BackupLoop(world.store, SystemClock(), world.swarm.jobs, "leader").run(), "backups"
+        BackupLoop(world.store, SystemClock(), Surveys(world.swarm.jobs, SystemClock()), "leader").run(), "backups"
     )
     (backup,), node = records.listed(world.store.view), world.store.view.nodes.find(world.node_id)
     op = await world.store.update(
@@ -125,7 +126,7 @@ async def test_a_failed_restore_holds_its_tasks_until_the_next_one(world: World,
     host.on_job("backup.discard", succeed if reason == "a task waits" else fail)
     await world.back_up("a" * 64)
     world.swarm.cluster.owner.spawn(
-        BackupLoop(world.store, SystemClock(), world.swarm.jobs, "leader").run(), "backups"
+        BackupLoop(world.store, SystemClock(), Surveys(world.swarm.jobs, SystemClock()), "leader").run(), "backups"
     )
     (backup,), node = records.listed(world.store.view), world.store.view.nodes.find(world.node_id)
 

@@ -21,6 +21,7 @@ from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import create, defaults, records
 from pyswarm.manager.volume_data.backups.loop import BackupLoop
+from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations.preemption import preempt
@@ -108,7 +109,9 @@ async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: J
         return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id="a" * 64)))
 
     swarm.hosts[0].on_job("backup.create", answer)
-    swarm.cluster.owner.spawn(BackupLoop(swarm.store, SystemClock(), swarm.jobs, "leader").run(), "backups")
+    swarm.cluster.owner.spawn(
+        BackupLoop(swarm.store, SystemClock(), Surveys(swarm.jobs, SystemClock()), "leader").run(), "backups"
+    )
     await begin(swarm, Survey(fingerprint="f"))
     await eventually(lambda: records.listed(swarm.store.view), "the backup is recorded")
     await swarm.store.update(lambda tx: tx.delete(stored(swarm)))

@@ -135,8 +135,9 @@ def test_a_backup_in_the_wrong_place_is_replaced_at_once(
 
 def test_a_volume_without_a_schedule_does_not_stay_alone_with_its_backups() -> None:
     manual = backup(5, "h1", is_scheduled=False, is_default=False)
-    assert plan(Cluster(id="c"), manual).starts == {"h1": Start(VOLUME)}
-    assert not plan(Cluster(id="c"), manual, backup(1, is_default=False)).starts
+    assert plan(Cluster(id="c"), manual) == Plan(surveys={"h1": [VOLUME]})
+    assert plan(Cluster(id="c"), manual, survey=SAME).starts == {"h1": Start(VOLUME, size_bytes=GB)}
+    assert not plan(Cluster(id="c"), manual, backup(1, is_default=False), survey=SAME).starts
 
 
 def test_replaced_data_is_backed_up_at_once_and_its_source_is_kept() -> None:

@@ -1,0 +1,176 @@
+"""Gives backups the room that second copies of other backups take, or would take. Pure.
+
+Data that has no backup can be lost with one host. Data whose backup has no second copy needs the loss of two. So:
+
+1. A backup *needs room* if it is a volume's first, or if the default schedule has found no room for it. It needs
+   the volume's size on another host, and for a plain volume also on the volume's own host, for the temporary copy.
+2. If a host lacks that room, it loses second copies: whole repositories, as the backups in a repository share
+   their data, and only repositories all of whose backups are good on another host.
+3. No copy is dropped unless the backup then fits on both hosts.
+4. A new second copy leaves free what these backups need, what running first backups need, and what the temporary
+   copy of the host's largest plain volume needs. So a dropped copy does not return only to be dropped again.
+"""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from types import MappingProxyType
+from typing import NamedTuple
+
+from pyswarm.common.types import Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.volume_data.backups import create, defaults, prune, records
+from pyswarm.manager.volume_data.backups.eviction import REPORT_WITHIN, also_elsewhere
+from pyswarm.manager.volume_data.backupstores.choice import choose_repository, free_bytes, other_hosts, stores_of
+
+#: If dropped copies are still not pruned after this time, their room is no longer waited for.
+PRUNED_WITHIN = timedelta(minutes=10)
+
+
+class Need(NamedTuple):
+    """A backup that needs room. It only adds the changes to a ``previous`` backup."""
+
+    volume: Volume
+    size_bytes: int
+    previous: Backup | None = None
+
+
+class _Room(NamedTuple):
+    """The room for a backup on one node, which is free once the ``dropped`` copies are pruned."""
+
+    node_id: str
+    size_bytes: int
+    dropped: Sequence[Backup] = ()
+
+
+def copies_to_drop(view: View, needs: Sequence[Need], now: datetime) -> list[Backup]:
+    """Returns the second copies that give way to one of these backups, the smallest backup first."""
+    for need in sorted(needs, key=lambda need: need.size_bytes):
+        if dropped := [backup for room in _rooms_for(view, need, now) for backup in room.dropped]:
+            return dropped
+    return []
+
+
+def is_being_made(view: View, need: Need, now: datetime) -> bool:
+    """Returns whether a backup does not fit yet, but will once second copies are gone."""
+    return any(free_bytes(view, room.node_id) <= room.size_bytes for room in _rooms_for(view, need, now))
+
+
+def reserved_bytes(view: View, needs: Sequence[Need], node_id: str, copy_bytes: int, now: datetime) -> int:
+    """Returns how much of a node's disk a new second copy of ``copy_bytes`` has to leave free."""
+    backups = records.by_volume(records.existing(view, view.backups.values()))
+    reserved = _largest_temporary_copy_bytes(view, node_id, backups)
+    for need in needs:
+        # What a copy frees is overestimated, as restic compresses. So the new copy could be dropped in vain, again
+        # and again, for a backup that does not quite fit even without it.
+        rooms = _rooms_for(view, need, now, {node_id: copy_bytes})
+        reserved += sum(room.size_bytes for room in rooms if room.node_id == node_id)
+    for running in create.running_backups(view):
+        is_first = running.repository.volume_id not in backups
+        if is_first and node_id in (running.volume.node_id, running.repository.node_id):
+            reserved += running.size_bytes
+    return reserved + _unreported_bytes(view, node_id, now)
+
+
+def _unreported_bytes(view: View, node_id: str, now: datetime) -> int:
+    """Returns the size of a node's repositories that are so new that its free space may not show them yet."""
+    here = [backup for backup in records.listed(view) if backup.repository.node_id == node_id]
+    size_bytes = 0
+    for backups in records.by_repository(here).values():
+        if all(now < backup.created_at + REPORT_WITHIN for backup in backups):
+            size_bytes += _size_bytes(backups)
+    return size_bytes
+
+
+def _largest_temporary_copy_bytes(view: View, node_id: str, backups: Mapping[str, Sequence[Backup]]) -> int:
+    """Returns the size of the node's largest plain volume that has a schedule, and has room for a copy now."""
+    largest_bytes = 0
+    for volume in view.volumes.values():
+        if volume.node_id != node_id or volume.settings.size_bytes:
+            continue
+        own = backups.get(volume.uid, ())
+        if own and defaults.interval_s(view, volume, own):
+            size_bytes = max(own, key=lambda backup: backup.made_at).snapshot.size_bytes
+            if size_bytes < free_bytes(view, node_id):
+                largest_bytes = max(largest_bytes, size_bytes)
+    return largest_bytes
+
+
+def _rooms_for(
+    view: View, need: Need, now: datetime, extra_bytes: Mapping[str, int] = MappingProxyType({})
+) -> list[_Room]:
+    """Returns the room for a backup on each node that it needs, or nothing if the backup cannot be made to fit.
+    ``extra_bytes`` count as free on their nodes."""
+    volume, rooms = need.volume, []
+    if not volume.settings.size_bytes:
+        at_home = _Room(volume.node_id, need.size_bytes)
+        if (cleared := _cleared(view, at_home, also_elsewhere(view, volume.node_id), now, extra_bytes)) is None:
+            return []
+        rooms.append(cleared)
+    if volume.settings.backup_to or stores_of(view).stores:
+        return rooms
+    choice = choose_repository(view, volume.uid, volume.node_id, "", need.previous, need.size_bytes)
+    if choice.has_room:
+        return [*rooms, _room_in_repository(view, need, choice.repository.node_id)]
+    dropped_at_home = [backup for room in rooms for backup in room.dropped]
+    targets = []
+    for node in other_hosts(view, volume.node_id):
+        spare = [b for b in also_elsewhere(view, node.id, dropped_at_home) if b.repository.volume_id != volume.uid]
+        if (
+            cleared := _cleared(view, _room_in_repository(view, need, node.id), spare, now, extra_bytes)
+        ) is not None:
+            targets.append(cleared)
+    if not targets:
+        return []
+    return [*rooms, min(targets, key=lambda room: (_size_bytes(room.dropped), room.node_id))]
+
+
+def _room_in_repository(view: View, need: Need, node_id: str) -> _Room:
+    """Returns what a backup adds to a node's disk: only the growth, if the node has the previous backup."""
+    copies = records.all_copies(view, need.previous) if need.previous is not None else []
+    stored_bytes = max(
+        (copy.snapshot.size_bytes for copy in copies if copy.repository.node_id == node_id), default=0
+    )
+    return _Room(node_id, max(need.size_bytes - stored_bytes, 0))
+
+
+def _cleared(
+    view: View, room: _Room, spare: Sequence[Backup], now: datetime, extra_bytes: Mapping[str, int]
+) -> _Room | None:
+    """Returns the room with those of the ``spare`` copies that have to go for it, the largest repositories first.
+    Returns None if dropping all of them would not be enough."""
+    available_bytes = free_bytes(view, room.node_id) + extra_bytes.get(room.node_id, 0)
+    if available_bytes > room.size_bytes or _is_freeing(view, room.node_id, now):
+        return room
+    listed = records.by_repository(records.listed(view))
+    whole = [copies for key, copies in records.by_repository(spare).items() if len(copies) == len(listed[key])]
+    dropped: list[Backup] = []
+    for copies in sorted(whole, key=_size_bytes, reverse=True):
+        dropped += copies
+        available_bytes += _size_bytes(copies)
+        if available_bytes > room.size_bytes:
+            return room._replace(dropped=dropped)
+    return None
+
+
+def _size_bytes(copies: Sequence[Backup]) -> int:
+    """Estimates the disk space of copies, which are sorted by age: in each repository, all of the oldest backup
+    and what the later backups have added."""
+    size_bytes = 0
+    for oldest, *later in records.by_repository(copies).values():
+        size_bytes += oldest.snapshot.size_bytes + sum(backup.snapshot.added_bytes for backup in later)
+    return size_bytes
+
+
+def _is_freeing(view: View, node_id: str, now: datetime) -> bool:
+    """Returns whether a node has lost a whole repository, and cannot have reported the freed space yet."""
+    here = [backup for backup in view.backups.values() if backup.repository.node_id == node_id]
+    kept = {prune.lock_of(backup) for backup in here if not backup.is_removed}
+    for backup in here:
+        if prune.lock_of(backup) not in kept and now < backup.updated_at + PRUNED_WITHIN:
+            return True
+    for op in view.operations.values():
+        is_recent_pruning = op.spec.kind == records.PRUNE and now < op.updated_at + REPORT_WITHIN
+        if is_recent_pruning and any(prune.node_of(lock) == node_id for lock in set(op.spec.volumes) - kept):
+            return True
+    return False
