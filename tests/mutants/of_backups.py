@@ -6,8 +6,26 @@ _ARCHIVES = "integration/test_backup_archives.py"
 _DEFAULTS = "unit/manager/volume_data/backups/test_defaults.py"
 _DECISIONS = "unit/manager/volume_data/backups/test_decisions.py"
 _CLOCKS = "component/manager/volume_data/backups/test_wrong_clocks.py"
+_LARGE = "component/manager/volume_data/backups/test_large_data.py"
+_ROOM = "component/manager/volume_data/backups/test_room.py"
 
 MUTANTS: tuple[Mutant, ...] = (
+    safeguard(
+        "unmeasured-data-backed-up",
+        "no automatic backup starts before the size of its data is known",
+        "_why_left_out",
+        "        return _NOT_MEASURED\n",
+        '        return ""\n',
+        f"{_LARGE}::test_a_move_does_not_wait_without_end",
+    ),
+    safeguard(
+        "only-copy-gives-way",
+        "only a backup that another host has too gives its room to a first backup",
+        "also_elsewhere",
+        " and backup.original_id in safe",
+        "",
+        f"{_ROOM}::test_the_last_copy_within_reach_is_never_dropped",
+    ),
     safeguard(
         "archive-unchecked",
         "a damaged download is not restored",

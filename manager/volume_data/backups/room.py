@@ -67,7 +67,8 @@ def reserved_bytes(view: View, needs: Sequence[Need], node_id: str, copy_bytes: 
         reserved += sum(room.size_bytes for room in rooms if room.node_id == node_id)
     for running in create.running_backups(view):
         is_first = running.repository.volume_id not in backups
-        if is_first and node_id in (running.volume.node_id, running.repository.node_id):
+        may_choose_any_node = not running.repository.store and not running.repository.node_id
+        if is_first and (may_choose_any_node or node_id in (running.volume.node_id, running.repository.node_id)):
             reserved += running.size_bytes
     return reserved + _unreported_bytes(view, node_id, now)
 

@@ -11,7 +11,7 @@ from support.simulated.world import World, simulated_swarm
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.consensus.state import Transaction
-from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups import create, records, room
 
 GB = 10**9
 HOURLY = {"pyswarm.backup-every": "1h", "pyswarm.backup-max-pause": "5s"}
@@ -130,3 +130,15 @@ def test_a_second_copy_on_the_volume_s_own_host_gives_way_to_the_temporary_copy(
         assert disks.holders("old") == disks.holders("new") == {disks.manager}
         disks.wait(900)
         assert disks.copy_count() == 1, "the next backup needs that room again"
+
+
+def test_a_first_backup_that_has_not_chosen_its_host_yet_keeps_its_room_on_each(disks: Disks) -> None:
+    disks.deploy("new", 5 * GB)
+
+    def begin(tx: Transaction) -> int:
+        before_bytes = room.reserved_bytes(tx.view, [], disks.spare, GB, tx.now)
+        (volume,) = tx.view.volumes.named("app_new")
+        create.begin(tx, volume, max_pause_s=5, is_scheduled=True, size_bytes=5 * GB)
+        return room.reserved_bytes(tx.view, [], disks.spare, GB, tx.now) - before_bytes
+
+    assert disks.world.run(disks.world.store.update(begin)) == 5 * GB
