@@ -4,6 +4,7 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
+from support.bystanders import bystanders
 from support.cluster import Cluster
 from support.env import require_binary, require_root, wait_until
 from support.lab import Lab
@@ -11,9 +12,9 @@ from support.lab import Lab
 
 @pytest.fixture(scope="session")
 def formed() -> Iterator[Cluster]:
-    """h1, h2, h3 are managers, h4 is a worker."""
+    """h1, h2, h3 are managers, h4 is a worker. Each host has bystanders, which must be unchanged at the end."""
     require_binary("tcpdump")
-    with Cluster.on_a_new_lab("e2e", hosts=4, managers=3) as cluster:
+    with Cluster.on_a_new_lab("e2e", hosts=4, managers=3) as cluster, bystanders(cluster):
         yield cluster
 
 

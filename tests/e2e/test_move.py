@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator
 
 import pytest
+from support.bystanders import NOT_BYSTANDERS, is_bystander_volume
 from support.cluster import Cluster
 from support.env import wait_until
 from support.steps import step
@@ -69,7 +70,8 @@ class Mover:
         return task.node
 
     def volumes(self) -> list[str]:
-        return sorted(self.pyswarm("volume", "ls", "-q").split())
+        listed = self.pyswarm("volume", "ls", "-q").split()
+        return sorted(ref for ref in listed if not is_bystander_volume(ref))
 
     def move_with_kill(self, source: str, at: str, victim: str) -> None:
         """Kills a daemon as soon as the move has reached a step."""
@@ -97,7 +99,7 @@ def db(cluster: Cluster) -> Iterator[Mover]:
     cluster.lab.mend(cluster.hosts)
     mover.pyswarm("service", "rm", "db", check=False)
     wait_until(lambda: not any(cluster.containers(host) for host in cluster.hosts), 40, "no containers are left")
-    mover.pyswarm("volume", "prune", "-a", "-f")
+    mover.pyswarm("volume", "prune", "-a", "-f", "--filter", NOT_BYSTANDERS)
     for host in cluster.hosts:
         mover.pyswarm("node", "update", "--availability", "active", host)
 

@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterator
 
 import pytest
+from support.bystanders import NOT_BYSTANDERS
 from support.cluster import Cluster
 from support.env import require_binary, wait_until
 from support.steps import step
@@ -17,7 +18,7 @@ def _cleanup(cluster: Cluster) -> Iterator[None]:
     yield
     cluster.lab.sh("h1", "pyswarm", "service", "rm", "db", "db2", check=False)
     wait_until(lambda: not any(cluster.containers(host) for host in cluster.hosts), 40, "no containers are left")
-    pyswarm(cluster, "volume", "prune", "-a", "-f")
+    pyswarm(cluster, "volume", "prune", "-a", "-f", "--filter", NOT_BYSTANDERS)
 
 
 def listed(cluster: Cluster, name: str, columns: str) -> str:

@@ -13,6 +13,7 @@ import docker
 import pytest
 from docker import types
 from support import conda_forge
+from support.bystanders import NOT_BYSTANDERS
 from support.cluster import Cluster
 from support.env import wait_until
 from support.image_registry import ADDRESS, PASSWORD, client_folder, image_registries
@@ -176,7 +177,8 @@ def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Clu
     def on_host() -> set[str]:
         return set(cluster.lab.docker("h1", "network", "ls", "--format", "{{.Name}}").stdout.split())
 
-    cluster.lab.sh("h1", "docker", "network", "prune", "-f")  # what other tests left
+    prune = ("docker", "network", "prune", "-f", "--filter", NOT_BYSTANDERS)
+    cluster.lab.sh("h1", *prune)  # what other tests left
     cluster.lab.sh("h1", "docker", "network", "create", "--driver", "overlay", "idle")
     # The network of the only task stays on its host without a container, as the next task may come at any time.
     side_by_side(
@@ -187,7 +189,7 @@ def test_docker_network_prune_keeps_the_bridges_of_cluster_networks(cluster: Clu
     began_s = time.monotonic()
     side_by_side(cluster, ("update", "--constraint-add", "node.hostname==nowhere", "-d", "web"))
     wait_until(lambda: not cluster.started_at("h1"), TIMEOUT_S, "no task runs")
-    assert cluster.lab.sh("h1", "docker", "network", "prune", "-f").stdout.split()[2:] == ["mine"]
+    assert cluster.lab.sh("h1", *prune).stdout.split()[2:] == ["mine"]
     left = on_host()
     assert left & {"docker_gwbridge", "mine"} == {"docker_gwbridge"}
     # On a very busy machine the agent itself may have removed it by now.

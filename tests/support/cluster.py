@@ -250,7 +250,9 @@ class Cluster:
         """Returns the task containers on an engine, running or not, by id."""
         chosen = urllib.parse.quote(json.dumps({"label": ["com.docker.swarm.task.id"]}))
         listed = self._engine_says(host, f"/containers/json?all=1&filters={chosen}")
-        found = [self._engine_says(host, f"/containers/{each['Id']}/json") for each in listed]
+        # Other containers inherit the label from an image that was committed from a task's container.
+        of_tasks = [row for row in listed if f"/{row['Labels'].get('com.docker.swarm.task.name')}" in row["Names"]]
+        found = [self._engine_says(host, f"/containers/{row['Id']}/json") for row in of_tasks]
         return {container["Id"]: container for container in found if container}
 
     def _engine_says(self, host: str, path: str) -> Any:
