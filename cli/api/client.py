@@ -107,10 +107,13 @@ class Client:
         query: dict[str, str] | list[tuple[str, str]] | None = None,
         body: Any = None,
         registry_auth: str = "",
+        *,
+        newest_api: bool = False,
     ) -> Any:
         """Sends a request; returns the answer's decoded JSON, or None without a body. A ``body`` of bytes is sent
-        unchanged. Raises NoDaemon and DaemonError, which is Unsupported if the swarm's release is too old."""
-        url = f"/v{API_VERSION}{path}" + (f"?{urlencode(query)}" if query else "")
+        unchanged. With ``newest_api``, the request names no version of the API, which means the engine's newest.
+        Raises NoDaemon and DaemonError, which is Unsupported if the swarm's release is too old."""
+        url = (path if newest_api else f"/v{API_VERSION}{path}") + (f"?{urlencode(query)}" if query else "")
         raw = isinstance(body, bytes)
         kind = "application/octet-stream" if raw else "application/json"
         headers = {"Content-Type": kind} if body is not None else {}

@@ -75,6 +75,8 @@ class Choices(NamedTuple):
     #: The command up to ``up``, for messages.
     command: str = "pyswarm compose up"
     takeover: Takeover | None = None
+    #: The warnings that the plan of a move has listed already.
+    shown_warnings: frozenset[str] = frozenset()
 
 
 class ServiceChange(NamedTuple):

@@ -61,7 +61,7 @@ def deploy_project(
             moves, planner = planner.moves, Planner(client, project, translation, choices)
             planner.moves = moves
         plan = planner.plan()
-    warn(None, [escaped(warning) for warning in plan.warnings])
+    warn(None, [escaped(warning) for warning in plan.warnings if warning not in choices.shown_warnings])
     stopped = to_start(plan, translation, choices)
     if plan.is_empty and not stopped:
         emit(unchanged_line(project, translation, choices, plan, builds=build != "never"))

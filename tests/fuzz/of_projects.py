@@ -13,8 +13,7 @@ from fuzz.target import Target, objects, scratch
 from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.load import load_project
 from pyswarm.cli.composefile.project.model import Project, ProjectOptions
-from pyswarm.cli.deploy.move_in.mounts import with_moved_data
-from pyswarm.cli.deploy.move_in.record import decode_move
+from pyswarm.cli.deploy.move_in.record import decode_move, with_record
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
@@ -50,6 +49,11 @@ MOVE: dict[str, Any] = {
     "paths": {"./data": "/srv/blog/data", "~/.cache": "/root/.cache"},
     "volumes": {"db": {"/anonymous": "a" * 64}},
     "socket_users": ["db"],
+    "live_paths": ["/srv/blog/data"],
+    "copied_paths": {"./site": "/srv/blog/site"},
+    "directory": "/srv/blog",
+    "aliases": {"db": {"blog_default": ["blog-db-1", "blog-db-2", "db-1"]}},
+    "settings": {"proxies": {"db": {"HTTP_PROXY": "http://proxy"}}, "images": {"db": "blog_db"}},
 }
 
 
@@ -98,7 +102,7 @@ def moves() -> list[bytes]:
 def read_move(data: bytes) -> None:
     """Translates a project with its data where the record of its move says."""
     move = decode_move(data, "blog_moved-in", PROJECT)
-    json.dumps(translate(with_moved_data(_unlabelled_project(), move.moved_in)).stack.services)
+    json.dumps(translate(with_record(_unlabelled_project(), move)).stack.services)
 
 
 def deployments() -> list[bytes]:

@@ -34,8 +34,9 @@ def build(
     from pyswarm.cli.composefile.cluster.builds import build_of, builds_of
     from pyswarm.cli.deploy.builds.images import run_builds
     from pyswarm.cli.deploy.builds.sources import read_sources, with_options
+    from pyswarm.cli.deploy.move_in.record import moved_project
 
-    project = current_project(services)
+    project = moved_project(client, current_project(services))
     args = variables(build_args, project.environment)
     options = {key: value for key, value in (("no_cache", no_cache), ("pull", pull), ("ssh", [*ssh])) if value}
     builds = builds_of(project)

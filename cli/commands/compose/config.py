@@ -1,19 +1,27 @@
-"""``pyswarm compose config``: prints a project as it is understood. Needs no daemon."""
+"""``pyswarm compose config``: prints a project as it is understood.
+
+It needs no daemon, unless a directory is too large to send: a project that has moved in may have that on a host.
+"""
 
 import os
 import sys
 from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
 
 import click
 
 from pyswarm.cli.commands.compose.project import current_project
+from pyswarm.cli.composefile.cluster.mounts.secrets import TooLargeToSend
 from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.project.printing import as_json_text, as_yaml_text
-from pyswarm.cli.parsing.base import command
+from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines
 from pyswarm.common.text import escaped
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.client import Client
 
 
 def _profiles(project: Project) -> Iterable[str]:
@@ -55,7 +63,7 @@ def config(names: tuple[str, ...], form: str, output: str | None, quiet: bool, *
         emit_lines(sorted(_LISTS[chosen[0]](project)))
         return
     # What up would refuse is refused here, too.
-    notices = translate(project).notices
+    notices = _notices(project)
     if quiet:
         return
     for notice in notices:
@@ -65,6 +73,33 @@ def config(names: tuple[str, ...], form: str, output: str | None, quiet: bool, *
         sys.stdout.write(text)
     else:
         _save(output, text)
+
+
+def _notices(project: Project) -> list[str]:
+    """Translates the project, and returns its notices. Raises CliError."""
+    try:
+        return translate(project).notices
+    except CliError as refusal:
+        if not _is_about_size(refusal):
+            raise
+        try:
+            moved = _moved_project(project)
+        except CliError:
+            raise refusal from None
+    return translate(moved).notices
+
+
+def _is_about_size(error: BaseException | None) -> bool:
+    while error is not None and not isinstance(error, TooLargeToSend):
+        error = error.__cause__
+    return error is not None
+
+
+@pass_client
+def _moved_project(client: "Client", project: Project) -> Project:
+    from pyswarm.cli.deploy.move_in.record import moved_project
+
+    return moved_project(client, project)
 
 
 def _save(path: str, text: str) -> None:

@@ -40,7 +40,7 @@ _COMMANDS = {
     "wait": Entry("commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"),
 }
 #: Compose's other commands, with what to use instead.
-_INSTEAD = {
+LACKING_COMMANDS = {
     "alpha": "it has only experiments; 'pyswarm compose --help' lists the commands",
     "attach": "use 'pyswarm compose logs -f SERVICE' for its output, or 'pyswarm compose exec SERVICE sh'",
     "bridge": "no conversion is needed: 'pyswarm compose up' deploys the files as they are",
@@ -62,8 +62,8 @@ class _ComposeGroup(LazyGroup):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] in _INSTEAD and not ctx.resilient_parsing:
-            raise CliError(f"'compose {args[0]}' is not supported: {_INSTEAD[args[0]]}")
+        if args[0] in LACKING_COMMANDS and not ctx.resilient_parsing:
+            raise CliError(f"'compose {args[0]}' is not supported: {LACKING_COMMANDS[args[0]]}")
         return super().resolve_command(ctx, args)
 
 

@@ -1,27 +1,29 @@
-"""``pyswarm compose up --move-in``: the steps around the deployment, in their order."""
+"""``pyswarm compose up`` with ``--move-in`` or ``--keep-live``: the steps around the deployment, in order."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 from click import Abort
 from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.stack_objects import listed
+from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.commands.compose.down import remove_project
-from pyswarm.cli.commands.compose.selection import Selection, checked_project, selection_of
+from pyswarm.cli.commands.compose.group import LACKING_COMMANDS
+from pyswarm.cli.commands.compose.selection import Selection, checked_project, print_notices, selection_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.move_in.backup import back_up
 from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.guard import LeftBridge, query_of, remove_bridges, require_vacated, silent_hosts
-from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.deploy.move_in.old_project import OldProject
-from pyswarm.cli.deploy.move_in.plan import MovePlan, plan_lines, plan_move, prepare
-from pyswarm.cli.deploy.move_in.record import Move, load_move, save_move, unfinished_move
-from pyswarm.cli.deploy.move_in.survey import survey
+from pyswarm.cli.deploy.move_in.plan import MovePlan, plan_move, prepare
+from pyswarm.cli.deploy.move_in.plan_text import KEPT_DATA_HEADING, difference_lines, plan_lines, section
+from pyswarm.cli.deploy.move_in.record import Move, load_move, save_move, unfinished_move, with_record
+from pyswarm.cli.deploy.move_in.server_paths import live_spellings, with_live_paths
+from pyswarm.cli.deploy.move_in.survey import FoundProject, find_project
 from pyswarm.cli.deploy.move_in.way_back import go_back
 from pyswarm.cli.deploy.plan import Planner
 from pyswarm.cli.deploy.stack.takeover import Takeover
@@ -35,104 +37,177 @@ from pyswarm.common.text import escaped
 _INCOMPATIBLE = {"services": "SERVICE", "no_recreate": "--no-recreate", "take_over": "--take-over"}
 
 
+class MoveRequest(NamedTuple):
+    """What the command line asks for."""
+
+    #: The values of ``plan_options``.
+    options: dict[str, Any]
+    #: The command up to ``up`` as it was typed, for messages.
+    command: str
+    #: The arguments of ``--keep-live``.
+    live_paths: Sequence[str]
+    #: Whether the user has to confirm the plan.
+    asks: bool
+
+
 @contextmanager
-def moving_in(client: Client, options: dict[str, Any], command: str, *, asks: bool) -> Iterator[Selection]:
-    """Yields what is to be deployed and waited for. If that fails, the old project runs again. ``options`` are
-    those of ``plan_options``, and ``command`` is ``up`` as it was typed, without its own options."""
+def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
+    """Yields what is to be deployed and waited for. If that fails, the old project runs again."""
     for key, name in _INCOMPATIBLE.items():
-        if options[key]:
+        if request.options[key]:
             raise UsageError(f"--move-in and {name} are incompatible")
-    if options["pull"] == "always":
+    if request.options["pull"] == "always":
         raise UsageError("--move-in keeps the images that run: use --pull always afterwards")
-    project = checked_project(options)
-    earlier = load_move(client, project.name)
-    mover = _Mover(client, project.name, has_begun=earlier is not None and not earlier.is_finished)
+    project = checked_project(request.options)
+    record = load_move(client, project.name)
+    mover = _Mover(client, project, request, is_unfinished=record is not None and not record.is_finished)
     try:
-        with mover.moving(project, options, asks=asks) as selection:
+        with mover.moving() as selection:
             yield selection
     except (CliError, Detached, KeyboardInterrupt, Abort):
         if mover.is_unfinished:
-            note(unfinished_move(project.name, command))
+            note(unfinished_move(project.name, request.command))
         raise
 
 
-class _Mover:
-    """Stops the old project, and brings it back. While ``is_unfinished``, the record says so too."""
+@contextmanager
+def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
+    """Yields what is to be deployed for ``--keep-live`` without ``--move-in``."""
+    if swarm_if_admin(client) is None:
+        raise CliError("--keep-live needs the role admin, as it gives services a path of a host")
+    if request.options["no_recreate"]:
+        raise UsageError("--keep-live and --no-recreate are incompatible")
+    project = checked_project(request.options)
+    record = load_move(client, project.name)
+    if record is None or not record.is_finished:
+        raise CliError(f"--keep-live needs --move-in, as {project.name} has not moved in from Docker Compose")
+    with _after_move(client, project, record, request) as selection:
+        yield selection
 
-    def __init__(self, client: Client, name: str, *, has_begun: bool) -> None:
-        self._client, self._name = client, name
-        self.is_unfinished = has_begun
+
+@contextmanager
+def _after_move(client: Client, project: Project, record: Move, request: MoveRequest) -> Iterator[Selection]:
+    """Yields an ordinary deployment of a project that has moved in. Copies that ``--keep-live`` names become the
+    server's paths first, and are backed up afterwards."""
+    record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
+    project, translation, choices = selection_of(with_record(project, record), request.options)
+    print_notices(translation)
+    if new_paths:
+        translation = translation._replace(storage=translation.storage._replace(home=record.node_id))
+        # A refusal must come before the question, and before the record changes.
+        Planner(client, project, translation, choices).plan()
+        emit_lines(section(KEPT_DATA_HEADING, new_paths))
+        emit("The services get the files that are there now, in place of their copies.")
+        _confirm(client, request)
+        save_move(client, project.name, record)
+    yield Selection(project, translation, choices)
+    if new_paths:
+        back_up(client, project.name)
+
+
+def _confirm(client: Client, request: MoveRequest) -> None:
+    if request.asks and not is_confirmed(client):
+        raise CliError("nothing was changed")
+
+
+class _Mover:
+    """Stops the old project, and brings it back if the move fails."""
+
+    def __init__(self, client: Client, project: Project, request: MoveRequest, *, is_unfinished: bool) -> None:
+        self._client, self._project, self._request = client, project, request
+        self._name = project.name
+        #: Whether the stored record says that the move has begun and not ended.
+        self.is_unfinished = is_unfinished
 
     @contextmanager
-    def moving(self, project: Project, options: dict[str, Any], *, asks: bool) -> Iterator[Selection]:
-        """As ``moving_in``."""
-        client = self._client
-        found = survey(client, project)
+    def moving(self) -> Iterator[Selection]:
+        """Plans the move, yields the deployment, and then finishes the move or goes back."""
+        client, project = self._client, self._project
+        found = find_project(client, project, live_spellings(project, self._request.live_paths))
         if isinstance(found, Move):
-            self._finish(project, found)
-            yield selection_of(with_moved_data(project, replace(found, is_finished=True).moved_in), options)
+            with _after_move(client, project, self._finish(found), self._request) as selection:
+                yield selection
             return
-        project, translation, choices = selection_of(with_moved_data(project, found.move.moved_in), options)
-        plan = plan_move(client, found, project, translation)
-        bridges = SharedBridges(client, plan.project, found.move, found.hosts)
-        names = frozenset(bridge["Name"] for bridge in found.move.bridges)
-        choices = choices._replace(
-            takeover=Takeover(partial(self._vacate, plan, bridges), plan.ports, names, bridges.external),
-            resolve_image="never" if options["pull"] == "never" else None,
-        )
-        if not found.is_resumed:
-            # So that a refusal comes before the question.
-            Planner(client, plan.project, plan.translation, choices).plan()
-        warn(None, list(silent_hosts(found.hosts, project.name)))
-        emit_lines((*plan_lines(plan), *bridges.plan_lines()))
-        if asks and not is_confirmed(client):
-            raise CliError("nothing was changed")
+        plan, bridges, selection = self._announce_plan(found)
+        _confirm(client, self._request)
         try:
             prepare(client, plan)
-            yield Selection(plan.project, plan.translation, choices)
+            yield selection
         except CliError as exc:
             if isinstance(exc, NoDaemon) or not self.is_unfinished:
                 raise
             self._go_back(plan, exc)
         bridges.attach_standalone()
-        back_up(client, project.name)
-        self._finish(project, found.move)
+        back_up(client, self._name)
+        self._finish(found.move)
         emit(escaped(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data."))
 
+    def _announce_plan(self, found: FoundProject) -> tuple[MovePlan, SharedBridges, Selection]:
+        """Plans the move and prints the plan. Raises CliError for all that can be refused beforehand."""
+        client, options = self._client, self._request.options
+        project, translation, choices = selection_of(with_record(self._project, found.move), options)
+        plan = plan_move(client, found, project, translation)
+        bridges = SharedBridges(client, plan.project, found.move, found.hosts)
+        bridge_names = frozenset(bridge["Name"] for bridge in found.move.bridges)
+        choices = choices._replace(
+            takeover=Takeover(
+                partial(self._vacate, plan, bridges), plan.old_ports, bridge_names, bridges.external
+            ),
+            resolve_image="never" if options["pull"] == "never" else None,
+        )
+        differences = []
+        # The differences of a resumed move were confirmed when it began, and the containers have changed since.
+        if not found.is_resumed:
+            deployment = Planner(client, plan.project, plan.translation, choices).plan()
+            differences = [
+                *deployment.warnings,
+                *difference_lines(plan, deployment.steps.services, LACKING_COMMANDS),
+            ]
+            choices = choices._replace(shown_warnings=frozenset(deployment.warnings))
+        warn(None, list(silent_hosts(found.hosts, self._name)))
+        emit_lines((*plan_lines(plan), *bridges.plan_lines(), *section("These things change too:", differences)))
+        return plan, bridges, Selection(plan.project, plan.translation, choices)
+
     def _vacate(self, plan: MovePlan, bridges: SharedBridges) -> None:
-        host = plan.survey.host
-        save_move(self._client, self._name, plan.survey.move)
+        """Stops the old containers and removes their networks, right before the deployment's first change."""
+        server = plan.found.server
+        save_move(self._client, self._name, plan.found.move)
         self.is_unfinished = True
-        OldProject(self._client, plan.project, plan.survey.move).stop()
-        require_vacated(self._client, host, query_of(plan.translation))
-        # Also those on which others have stopped containers: the overlay networks may need their subnets.
-        own = (network for network in host.networks if is_network_of_project(network.labels, self._name))
-        remove_bridges(self._client, [LeftBridge(host, network) for network in own])
+        OldProject(self._client, plan.project, plan.found.move).stop()
+        require_vacated(self._client, server, query_of(plan.translation))
+        # Bridges on which others have stopped containers go too: the overlay networks may need their subnets.
+        own = (network for network in server.networks if is_network_of_project(network.labels, self._name))
+        remove_bridges(self._client, [LeftBridge(server, network) for network in own])
         bridges.convert()
 
     def _go_back(self, plan: MovePlan, failure: CliError) -> NoReturn:
-        client, found = self._client, plan.survey
+        """Removes the services and starts the old containers again. Raises CliError with the outcome."""
+        client, found = self._client, plan.found
         if not isinstance(failure, ReportedError):
             note(f"{failure.prefix}{failure}")
         # A client that has slept has lost the lock, and the old containers may be gone.
-        if (record := repeated(lambda: load_move(client, self._name))) is not None and record.is_finished:
+        record = repeated(lambda: load_move(client, self._name))
+        if record is not None and record.is_finished:
             self.is_unfinished = False
             raise CliError(f"another command has finished the move of {self._name} meanwhile")
         try:
-            emit(escaped(f"Going back to Docker Compose on {found.host.hostname}"))
+            emit(escaped(f"Going back to Docker Compose on {found.server.hostname}"))
             if any(listed(client, kind, self._name) for kind in ("services", "networks", "secrets", "configs")):
                 remove_project(client, self._name)
             outcome = go_back(client, plan.project, found.move, found.hosts)
         except CliError as exc:
-            why = f": {exc}" if str(exc) else ""
-            raise CliError(f"the move has failed, and so has the way back{why}") from exc
+            reason = f": {exc}" if str(exc) else ""
+            raise CliError(f"the move has failed, and so has the way back{reason}") from exc
         self.is_unfinished = False
         raise CliError(outcome)
 
-    def _finish(self, project: Project, move: Move) -> None:
-        """The record comes first: without some of the old containers, there is no way back."""
-        save_move(self._client, self._name, replace(move, is_finished=True))
+    def _finish(self, move: Move) -> Move:
+        """Stores and returns the finished record, and removes the old containers. The record comes first, because
+        there is no way back once some of the containers are gone."""
+        finished = replace(move, is_finished=True)
+        save_move(self._client, self._name, finished)
         self.is_unfinished = False
-        ready = (node["ID"] for node in self._client.listed("nodes") if node["Status"]["State"] == "ready")
-        if move.node_id in ready:
-            OldProject(self._client, project, move).remove()
+        ready_ids = (node["ID"] for node in self._client.listed("nodes") if node["Status"]["State"] == "ready")
+        if move.node_id in ready_ids:
+            OldProject(self._client, self._project, move).remove()
+        return finished

@@ -114,7 +114,7 @@ def _create(client: Client, project: Project, job: "Job", options: dict[str, Any
     from pyswarm.cli.deploy.rollout import deploy_project
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
-    project, name = moved_project(client, with_job(project, job)), service_name(project.name, job.key)
+    project, name = with_job(moved_project(client, project), job), service_name(project.name, job.key)
     translation = translate(project)
     finish_spec(translation, name, project.model["services"][job.key], is_attached=is_attached)
     generate_secrets(client, project)

@@ -59,11 +59,19 @@ def selected(client: Client, options: dict[str, Any]) -> Selection:
     """Loads and translates the project as the values of ``plan_options`` say, and prints its notices."""
     from pyswarm.cli.deploy.move_in.record import moved_project
 
-    return selection_of(moved_project(client, checked_project(options)), options)
+    selection = selection_of(moved_project(client, checked_project(options)), options)
+    print_notices(selection.translation)
+    return selection
+
+
+def print_notices(translation: "Translation") -> None:
+    """Tells the user where the swarm adapts the project."""
+    for notice in translation.notices:
+        click.echo(escaped(notice), err=True)
 
 
 def checked_project(options: dict[str, Any]) -> "Project":
-    """The first half of ``selected``, which needs no swarm."""
+    """Loads the project with the selected services, and applies ``--scale``. This needs no swarm."""
     for flag in ("force_recreate", "always_recreate_deps"):
         if options[flag] and options["no_recreate"]:
             raise UsageError(f"--{flag.replace('_', '-')} and --no-recreate are incompatible")
@@ -75,15 +83,13 @@ def checked_project(options: dict[str, Any]) -> "Project":
 
 
 def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
-    """The second half, for a project whose mounts say where its data is."""
+    """Translates a project whose mounts say where its data is, and reads the choices from the options."""
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name
     from pyswarm.cli.deploy.plan import Choices
 
     translation = translate(project)
-    for notice in translation.notices:
-        click.echo(escaped(notice), err=True)
     everything = {spec["Name"] for spec in translation.stack.services}
     named = {service_name(project.name, service) for service in options["services"]} or everything
     forced = set(named if options["force_recreate"] else ())

@@ -34,18 +34,24 @@ _without_effect = together(
 @command(
     "up",
     "pyswarm compose up\npyswarm compose up -d --build web\npyswarm compose up --pull always --remove-orphans\n"
-    "pyswarm compose up --move-in",
+    "pyswarm compose up --move-in --keep-live ./certs",
 )
 @click.option("--build", is_flag=True, help="Build images even if their sources have not changed")
 @click.option("-d", "--detach", is_flag=True, help="Do not wait for the services")
 @click.option("--keep-data", is_flag=True, help="Take data along if an image's VOLUME or a service's name changes")
+@click.option(
+    "--keep-live",
+    metavar="PATH",
+    multiple=True,
+    help="Use a read-only ./PATH on the server from which the project moves in, and send no copy of it",
+)
 @click.option("--move-in", is_flag=True, help="Take the project over from Docker Compose, with its data")
 @click.option("--no-backup", is_flag=True, help="Do not back up the data before an image changes or a job runs")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
 @click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before --move-in or --keep-live")
 @plan_options
 @_without_effect
 @pass_client
@@ -54,6 +60,7 @@ def up(
     build: bool,
     detach: bool,
     keep_data: bool,
+    keep_live: tuple[str, ...],
     move_in: bool,
     no_backup: bool,
     quiet_build: bool,
@@ -81,8 +88,9 @@ def up(
         raise UsageError("--keep-data and --start-empty are incompatible")
     if build and move_in:
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
-    waits, bare_command = wait or move_in or not detach, _typed_command(with_own_options=False)
-    with _locked_selection(client, options, bare_command, move_in=move_in, asks=not yes) as (selection, lock):
+    waits, bare_command = wait or move_in or bool(keep_live) or not detach, _typed_command(with_own_options=False)
+    locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
+    with locked as (selection, lock):
         project, translation, choices = selection
         recorder = Recorder(client, lock)
         answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
@@ -119,21 +127,29 @@ def up(
 
 @contextmanager
 def _locked_selection(
-    client: Client, options: dict[str, Any], command: str, *, move_in: bool, asks: bool
+    client: Client,
+    options: dict[str, Any],
+    command: str,
+    live_paths: tuple[str, ...],
+    *,
+    move_in: bool,
+    asks: bool,
 ) -> Iterator[tuple[Selection, "Lock"]]:
-    """A move holds the project's lock from its first look at the hosts to the end of its way back."""
+    """Yields what is to be deployed, and the project's lock. A move holds the lock from its first look at the
+    hosts to the end of its way back."""
     from pyswarm.cli.deploy.history.lock import project_lock
 
-    if not move_in:
+    if not move_in and not live_paths:
         selection = selected(client, options)
         with project_lock(client, selection.project.name, "compose up", may_change_nothing=True) as lock:
             yield selection, lock
         return
-    from pyswarm.cli.commands.compose.move_in import moving_in
+    from pyswarm.cli.commands.compose.move_in import MoveRequest, keeping_live, moving_in
 
+    steps, option = (moving_in, "--move-in") if move_in else (keeping_live, "--keep-live")
     with (
-        project_lock(client, project_name(), "compose up --move-in") as lock,
-        moving_in(client, options, command, asks=asks) as selection,
+        project_lock(client, project_name(), f"compose up {option}") as lock,
+        steps(client, MoveRequest(options, command, live_paths, asks)) as selection,
     ):
         yield selection, lock
 

@@ -106,19 +106,25 @@ def links(project: Project, notices: Notices) -> Links:
             if not shared and name in services:
                 text = f"a link to {target} needs a network that both services are on"
                 raise InvalidValue(text, "services", name, "links")
-            if alias not in ("", target):
+            has_alias = alias not in ("", target)
+            # A move from Docker Compose also keeps the short names that a link has added, such as db-1.
+            if has_alias or project.moved_in is not None:
                 notices.add("links become network aliases, which other services see too", name)
+            if has_alias:
                 for key in shared:
                     found.setdefault((target, key), []).append(alias)
     return found
 
 
-def attachments(name: str, services: dict[str, Config], linked: Links, notices: Notices) -> dict[str, Config]:
-    """``networks`` of the service called ``name``; raises InvalidValue."""
+def attachments(
+    name: str, services: dict[str, Config], further_aliases: dict[str, list[str]], notices: Notices
+) -> dict[str, Config]:
+    """Returns ``networks`` of the service called ``name``. ``further_aliases`` are by the key of the network.
+    Raises InvalidValue."""
     service, found = services[name], {}
     for key, settings in service.get("networks", {}).items():
         given = settings or {}
-        aliases = [*given.get("aliases", []), *linked.get((name, key), [])]
+        aliases = [*given.get("aliases", []), *further_aliases.get(key, [])]
         if service.get("container_name", name) != name:
             notices.add("container_name becomes a network alias; the swarm names containers itself", name)
             aliases.append(service["container_name"])

@@ -9,6 +9,7 @@ from pyswarm.cli.composefile.cluster.keys import check_keys
 from pyswarm.cli.composefile.cluster.mounts.storage import Storage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.old_names import add_replica_names, old_names_of
 from pyswarm.cli.composefile.cluster.own_names import resolve_own_names
 from pyswarm.cli.composefile.cluster.ports import ports
 from pyswarm.cli.composefile.cluster.process import process
@@ -102,6 +103,8 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
     if had_socket and KEEP_LABEL not in service.get("labels", {}):
         # The swarm's API would give it all hosts and secrets, which its owner has never allowed.
         deploy["labels"].setdefault(KEEP_LABEL, "true")
+    old_names = old_names_of(project, name)
+    aliases = {key: [*linked.get((name, key), ()), *names] for key, names in old_names.aliases.items()}
     translated = {
         **picked(service, ("restart",)),
         **process(name, service, notices),
@@ -113,10 +116,11 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         "depends_on": scheduling.depends_on(name, services, notices),
         "network_mode": mode,
         "network_service": owner and service_name(project.name, owner),
-        "networks": {} if mode else networks.attachments(name, services, linked, notices),
+        "networks": {} if mode else networks.attachments(name, services, aliases, notices),
         "ports": ports(name, project.model, mode, notices),
     }
     resolve_own_names(name, translated, notices)
+    add_replica_names(name, service, translated, old_names.replica_names, notices)
     return translated
 
 

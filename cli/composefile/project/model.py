@@ -1,5 +1,6 @@
 """A Compose project, and the options that choose it. Imports no YAML parser."""
 
+import posixpath
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,14 +23,36 @@ class ProjectOptions(NamedTuple):
 
 
 class MovedIn(NamedTuple):
-    """Where Docker Compose had a project's data. ``paths`` are the host's, by their spelling such as ``./data``.
-    ``volumes`` are the names of the files' anonymous ones, by service and target. The containers of the services
-    ``socket_users`` had the engine's socket. Until the move ``is_finished``, the old containers exist."""
+    """What a project keeps from the server on which Docker Compose ran it."""
 
+    #: The server's paths that the services go on using, by their spelling such as ``./data``.
     paths: Mapping[str, str]
+    #: The names of the files' anonymous volumes, by service and target.
     volumes: Mapping[str, Mapping[str, str]]
+    #: The services whose containers had the engine's socket.
     socket_users: tuple[str, ...]
+    #: Until the move has finished, the old containers exist.
     is_finished: bool
+    #: Those of the server's ``paths`` that are backed up although the services only read them.
+    live_paths: tuple[str, ...] = ()
+    #: The server's paths of which the services get a copy, by their spelling.
+    copied_paths: Mapping[str, str] = {}
+    #: The project's directory on the server. Release 0.5 did not record it.
+    directory: str = ""
+    #: The DNS names that the containers had beside those in the files, by service and by the name of the network.
+    aliases: Mapping[str, Mapping[str, tuple[str, ...]]] = {}
+
+    def server_path(self, spelling: str) -> str:
+        """Returns where the server has a path such as ``./certs``, or an empty text if that is not known."""
+        if spelling in self.copied_paths:
+            return self.copied_paths[spelling]
+        directory = self.directory
+        for other, path in self.paths.items():
+            if not directory and other.startswith("./") and path.endswith(other[1:]):
+                directory = path.removesuffix(other[1:])
+        if not directory or not spelling.startswith("."):
+            return ""
+        return posixpath.normpath(posixpath.join(directory, spelling))
 
 
 class Project(NamedTuple):

@@ -18,15 +18,19 @@ def foreign_hosts(client: Client, query: ForeignQuery = _EVERYTHING) -> list[For
 
 
 class NodeEngine:
-    """Docker's API of one node's engine, for admins."""
+    """Docker's API of one node's engine, for admins.
 
-    def __init__(self, client: Client, node_id: str) -> None:
-        self._client = client
+    Use ``newest_api`` to give a container its settings back: in the client's usual version of the API, an engine
+    silently drops the settings that were added later.
+    """
+
+    def __init__(self, client: Client, node_id: str, *, newest_api: bool = False) -> None:
+        self._client, self._newest_api = client, newest_api
         self.prefix = f"/pyswarm/nodes/{node_id}/engine"
 
     def get(self, path: str, **query: str) -> Any:
         """Sends a ``GET`` request."""
-        return self._client.get(self.prefix + path, **query)
+        return self._client.request("GET", self.prefix + path, query, newest_api=self._newest_api)
 
     def stream(self, endpoint: str, **query: str) -> Reply:
         """Sends a ``GET`` request whose answer is no JSON."""
@@ -34,7 +38,7 @@ class NodeEngine:
 
     def post(self, path: str, body: Any = None, **query: str) -> Any:
         """Sends a ``POST`` request."""
-        return self._client.request("POST", self.prefix + path, query, body)
+        return self._client.request("POST", self.prefix + path, query, body, newest_api=self._newest_api)
 
     def delete(self, path: str, **query: str) -> Any:
         """Sends a ``DELETE`` request."""

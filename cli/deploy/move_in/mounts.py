@@ -15,69 +15,73 @@ from pyswarm.common.docker.foreign import ForeignContainer, ForeignMount
 from pyswarm.common.types.volume import is_anonymous
 
 
-class ClientMount(NamedTuple):
-    """A mount whose source is ``path`` in this copy of the project, and ``source`` on the server. ``is_sent``:
-    it is only read, and would reach the services as a secret."""
+class RelativeMount(NamedTuple):
+    """A bind mount whose source depends on where the project is, such as ``./data``."""
 
     container: ForeignContainer
     target: str
-    path: str
+    #: The source in this copy of the project.
+    local_path: str
+    #: The spelling of the source that is the same in every copy, such as ``./data``.
     portable: str
-    source: str
-    is_sent: bool
+    server_path: str
+    #: Whether the mount is only read, so that ``up`` could send a copy of it as a secret.
+    can_be_sent: bool
 
 
-class Matched(NamedTuple):
-    """A container's mounts beside those in the files. The volumes are by target: ``anonymous`` are the file's, and
-    ``of_image`` those for a ``VOLUME``. ``differing`` are the targets at which the files have other data."""
+class MatchedMounts(NamedTuple):
+    """A container's mounts, sorted by what they are in the files. The names of volumes are by target."""
 
-    paths: list[ClientMount]
+    relative: list[RelativeMount]
     named: dict[str, str]
+    #: The anonymous volumes that the files declare.
     anonymous: dict[str, str]
+    #: The anonymous volumes for a ``VOLUME`` of the image.
     of_image: dict[str, str]
+    #: The targets at which the files have other data than the container.
     differing: list[str]
 
 
-def match_mounts(project: Project, container: ForeignContainer, image_volumes: Sequence[str]) -> Matched:
-    """Mounts correspond by their service and target. Raises ComposeError."""
-    matched = Matched([], {}, {}, {}, [])
-    declared = {one.target: one for one in declared_by(project, container.service)}
-    files = {target for target, _, _ in file_references(project, container.service)}
+def match_mounts(project: Project, container: ForeignContainer, image_volumes: Sequence[str]) -> MatchedMounts:
+    """Pairs each mount of the container with its service's mount at the same target. Raises ComposeError."""
+    matched = MatchedMounts([], {}, {}, {}, [])
+    declared = {mount.target: mount for mount in declared_by(project, container.service)}
+    file_targets = {target for target, _, _ in file_references(project, container.service)}
     for mount in container.mounts:
         target = posixpath.normpath(mount.target)
         if target in declared:
-            _match(project, container, declared[target], mount, matched)
+            _add_match(project, container, declared[target], mount, matched)
         elif mount.type == "volume" and is_anonymous(mount.source, {}) and target in image_volumes:
             matched.of_image[target] = mount.source
-        elif target not in files:
+        elif target not in file_targets:
             matched.differing.append(target)
     return matched
 
 
-def _match(
-    project: Project, container: ForeignContainer, one: Declared, old: ForeignMount, matched: Matched
+def _add_match(
+    project: Project, container: ForeignContainer, declared: Declared, old: ForeignMount, matched: MatchedMounts
 ) -> None:
-    source = one.mount.get("source", "")
-    if one.mount["type"] != old.type:
-        matched.differing.append(one.target)
+    source, target = declared.mount.get("source", ""), declared.target
+    if declared.mount["type"] != old.type:
+        matched.differing.append(target)
     elif old.type == "bind" and (portable := portable_of(project, source)):
-        is_sent = source in project.written_binds and not one.is_writable and not old.is_writable
-        on_server = posixpath.normpath(old.source)
-        matched.paths.append(ClientMount(container, one.target, source, portable, on_server, is_sent))
+        can_be_sent = source in project.written_binds and not declared.is_writable and not old.is_writable
+        server_path = posixpath.normpath(old.source)
+        matched.relative.append(RelativeMount(container, target, source, portable, server_path, can_be_sent))
     elif old.type == "bind":
         if posixpath.normpath(source) != posixpath.normpath(old.source):
-            matched.differing.append(one.target)
+            matched.differing.append(target)
     elif not source:
-        if one.owner == container.service:
-            matched.anonymous[one.target] = old.source
+        if declared.owner == container.service:
+            matched.anonymous[target] = old.source
     elif project.model.get("volumes", {}).get(source, {}).get("name", old.source) == old.source:
-        matched.named[one.target] = old.source
+        matched.named[target] = old.source
     else:
-        matched.differing.append(one.target)
+        matched.differing.append(target)
 
 
 def declared_by(project: Project, service: str) -> list[Declared]:
-    """The service's mounts. Raises ComposeError."""
+    """Returns the mounts that the files give a service. Raises ComposeError."""
     try:
         return declared_mounts(service, project.all_services)
     except InvalidValue as exc:
@@ -85,16 +89,17 @@ def declared_by(project: Project, service: str) -> list[Declared]:
 
 
 def file_references(project: Project, service: str) -> Iterator[tuple[str, str, str]]:
-    """The target, kind and key of each of the service's secrets and configs."""
-    for kind, start in (("secrets", SECRETS_FOLDER), ("configs", "/")):
-        for one in project.all_services[service].get(kind, ()):
-            yield posixpath.normpath(posixpath.join(start, one.get("target", one["source"]))), kind, one["source"]
+    """Yields the target, kind and key of each of the service's secrets and configs."""
+    for kind, folder in (("secrets", SECRETS_FOLDER), ("configs", "/")):
+        for reference in project.all_services[service].get(kind, ()):
+            target = posixpath.join(folder, reference.get("target", reference["source"]))
+            yield posixpath.normpath(target), kind, reference["source"]
 
 
 def portable_of(project: Project, source: str) -> str:
-    """``./data`` for the source of a bind mount that depends on where the project is, also through ``$PWD``;
-    empty for any other."""
-    paths = _client_paths(project)
+    """Returns a spelling such as ``./data`` for the source of a bind mount that depends on where the project is,
+    also through ``$PWD``. Returns an empty text for any other source."""
+    paths = client_paths(project)
     if source in paths.written:
         return paths.portable(source)
     is_inside = paths.directory != "/" and is_within(posixpath.normpath(source), paths.directory)
@@ -102,44 +107,46 @@ def portable_of(project: Project, source: str) -> str:
 
 
 def with_moved_data(project: Project, moved: MovedIn) -> Project:
-    """The project as if its files named the server's paths, and its anonymous volumes."""
-    paths = _client_paths(project)
-    # The innermost one counts.
-    places = sorted(((paths.absolute(portable), source) for portable, source in moved.paths.items()), reverse=True)
+    """Returns the project as if its files named the server's paths and the server's anonymous volumes."""
+    paths = client_paths(project)
+    # In this order, the innermost of several nested paths is found first.
+    kept_paths = sorted(((paths.absolute(portable), path) for portable, path in moved.paths.items()), reverse=True)
 
     def on_server(source: str) -> str:
-        for path, place in places if portable_of(project, source) else ():
-            if is_within(posixpath.normpath(source), path):
-                return posixpath.normpath(posixpath.join(place, os.path.relpath(source, path)))
+        if portable_of(project, source):
+            for local_path, server_path in kept_paths:
+                if is_within(posixpath.normpath(source), local_path):
+                    return posixpath.normpath(posixpath.join(server_path, os.path.relpath(source, local_path)))
         return ""
 
-    def pointed(service: str, mount: Config) -> Config:
+    def moved_mount(key: str, mount: Config) -> Config:
+        source = mount.get("source", "")
         if mount["type"] == "bind":
-            return {**mount, "source": on_server(mount.get("source", "")) or mount.get("source", "")}
-        name = moved.volumes.get(service, {}).get(posixpath.normpath(mount["target"]))
-        return (
-            {**mount, "source": name} if name and mount["type"] == "volume" and not mount.get("source") else mount
-        )
+            return {**mount, "source": on_server(source) or source}
+        volume_name = moved.volumes.get(key, {}).get(posixpath.normpath(mount["target"]))
+        if volume_name and mount["type"] == "volume" and not source:
+            return {**mount, "source": volume_name}
+        return mount
 
-    def rewritten(services: Mapping[str, Config]) -> dict[str, Config]:
-        return {
-            key: {**each, "volumes": [pointed(key, mount) for mount in each["volumes"]]}
-            if "volumes" in each
-            else each
-            for key, each in services.items()
-        }
+    def moved_services(services: Mapping[str, Config]) -> dict[str, Config]:
+        rewritten = dict(services)
+        for key, service in services.items():
+            if "volumes" in service:
+                rewritten[key] = {**service, "volumes": [moved_mount(key, mount) for mount in service["volumes"]]}
+        return rewritten
 
     anonymous = {name: {"name": name} for names in moved.volumes.values() for name in names.values()}
     volumes = {**project.model.get("volumes", {}), **anonymous}
     return project._replace(
-        model={**project.model, "services": rewritten(project.model["services"]), "volumes": volumes},
-        disabled=rewritten(project.disabled),
+        model={**project.model, "services": moved_services(project.model["services"]), "volumes": volumes},
+        disabled=moved_services(project.disabled),
         written_binds={path: text for path, text in project.written_binds.items() if not on_server(path)},
         moved_in=moved,
     )
 
 
-def _client_paths(project: Project) -> ClientPaths:
+def client_paths(project: Project) -> ClientPaths:
+    """Returns what converts between this machine's paths and their spelling in the files."""
     return ClientPaths(
         os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
     )

@@ -12,37 +12,68 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.record import Move, OldContainer
+from pyswarm.cli.deploy.move_in.replacement import loses_mac_address, network_owner_id, replacement_request
 from pyswarm.cli.shared.errors import CliError, DaemonError
-from pyswarm.cli.shared.output import note
+from pyswarm.cli.shared.output import note, warn
+from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
+from pyswarm.common.text import escaped
 
 #: Longer than any ``stop_grace_period``, which the engine applies.
 _STOP_TIMEOUT_S = 24 * 3600.0
 _MAX_STOPPING = 16
 _BRIDGE_FIELDS = ("Name", "Driver", "EnableIPv6", "IPAM", "Internal", "Attachable", "Options", "Labels")
-_ENDPOINT_FIELDS = ("Aliases", "IPAMConfig", "Links", "DriverOpts")
+_ENDPOINT_FIELDS = ("Aliases", "IPAMConfig", "Links", "DriverOpts", "GwPriority")
 
 
-def old_container(inspected: Mapping[str, Any], service: str) -> OldContainer:
-    """What has to be remembered of a container."""
-    networks = inspected["NetworkSettings"].get("Networks") or {}
+def remember_container(project: Project, inspected: Mapping[str, Any]) -> OldContainer:
+    """Returns what the way back needs to know of a container."""
+    service = inspected["Config"]["Labels"].get(COMPOSE_SERVICE_LABEL, "")
+    fixed_macs = _mac_addresses_in_files(project, service)
+    networks = {}
+    for name, endpoint in (inspected["NetworkSettings"].get("Networks") or {}).items():
+        networks[name] = endpoint_config(inspected, name)
+        # An inspection does not tell a configured address from a generated one. A stopped container shows none.
+        if name in fixed_macs:
+            networks[name]["MacAddress"] = endpoint.get("MacAddress") or fixed_macs[name]
     return OldContainer(
         id=inspected["Id"],
         name=inspected["Name"].lstrip("/"),
         service=service,
         was_running=inspected["State"]["Running"],
         restart_policy=inspected["HostConfig"]["RestartPolicy"],
-        networks={name: endpoint_of(settings) for name, settings in networks.items()},
+        networks=networks,
+        was_paused=inspected["State"].get("Paused", False),
     )
 
 
-def endpoint_of(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """What connects a container to a network again, from its inspected settings there."""
-    return _picked(settings, _ENDPOINT_FIELDS)
+def _mac_addresses_in_files(project: Project, key: str) -> dict[str, str]:
+    """Returns the ``mac_address`` that a service has on its networks, by the name of the network."""
+    service = project.all_services.get(key, {})
+    attachments = {network: settings or {} for network, settings in service.get("networks", {}).items()}
+    # The service's own ``mac_address`` is for its first network.
+    first = min(attachments, key=lambda network: (-attachments[network].get("priority", 0), network), default="")
+    addresses = {}
+    for network, settings in attachments.items():
+        address = settings.get("mac_address") or (service.get("mac_address") if network == first else None)
+        if address and network in project.model.get("networks", {}):
+            addresses[project.model["networks"][network]["name"]] = address
+    return addresses
 
 
-def old_bridge(inspected: Mapping[str, Any]) -> dict[str, Any]:
-    """The request that creates the network again."""
-    return _picked(inspected, _BRIDGE_FIELDS)
+def endpoint_config(inspected: Mapping[str, Any], network: str) -> dict[str, Any]:
+    """Returns the settings that connect an inspected container to one of its networks again."""
+    config = _picked(inspected["NetworkSettings"]["Networks"][network], _ENDPOINT_FIELDS)
+    if inspected["Config"].get("MacAddress") and inspected["HostConfig"].get("NetworkMode") == network:
+        config["MacAddress"] = inspected["Config"]["MacAddress"]
+    return config
+
+
+def remember_bridge(inspected: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the request that creates a network again."""
+    request = _picked(inspected, _BRIDGE_FIELDS)
+    if inspected.get("EnableIPv4") is False:
+        request["EnableIPv4"] = False
+    return request
 
 
 def _picked(given: Mapping[str, Any], fields: Iterable[str]) -> dict[str, Any]:
@@ -50,98 +81,156 @@ def _picked(given: Mapping[str, Any], fields: Iterable[str]) -> dict[str, Any]:
 
 
 class OldProject:
-    """The containers and bridges of a move, on their host. All methods raise CliError."""
+    """The containers and bridges of a move, on their server. All methods raise CliError."""
 
     def __init__(self, client: Client, project: Project, move: Move) -> None:
         self._client, self._move = client, move
-        self._engine = NodeEngine(client, move.node_id)
-        self._order = _in_order(project, move.containers)
+        self._engine = NodeEngine(client, move.node_id, newest_api=True)
+        self._start_order = _in_start_order(project, move.containers)
 
     def stop(self) -> None:
-        """Returns when none runs, or would after a reboot. Those that depend on others stop first."""
+        """Stops the containers, and keeps a reboot from starting them. Those that depend on others stop first."""
         for container in self._move.containers:
             if container.restart_policy.get("Name") not in ("", "no"):
                 self._engine.post(f"/containers/{container.id}/update", {"RestartPolicy": {"Name": "no"}})
         with ThreadPoolExecutor(_MAX_STOPPING) as pool:
-            for group in reversed(self._order):
-                _progress((each for each in group if each.was_running), "Stopping")
-                list(pool.map(self._stop, group))
+            for group in reversed(self._start_order):
+                for container in group:
+                    if container.was_running:
+                        _report(container, "Stopping")
+                list(pool.map(self._stop_container, group))
 
-    def _stop(self, container: OldContainer) -> None:
-        with closing(Client(self._client.host, _STOP_TIMEOUT_S)) as own:
-            NodeEngine(own, self._move.node_id).post(f"/containers/{container.id}/stop")
+    def _stop_container(self, container: OldContainer) -> None:
+        with closing(Client(self._client.host, _STOP_TIMEOUT_S)) as patient_client:
+            NodeEngine(patient_client, self._move.node_id).post(f"/containers/{container.id}/stop")
 
     def restore(self) -> None:
-        """Makes everything as it was. One container that fails does not keep the others from starting."""
-        for bridge in self._move.bridges:
-            self._restore_bridge(bridge)
+        """Gives the containers their networks and settings back, and starts those that ran. A container that fails
+        does not keep the others from starting."""
+        bridge_ids = {bridge["Name"]: self._restore_bridge(bridge) for bridge in self._move.bridges}
+        engine_api = self._engine.get("/version")["ApiVersion"]
+        replaced_ids: list[str] = []
         errors = []
-        for container in (each for group in self._order for each in group):
-            try:
-                self._restart(container)
-            except DaemonError as exc:
-                errors.append(f"{container.name}: {exc}")
+        for group in self._start_order:
+            for container in group:
+                try:
+                    if self._restore_container(container, bridge_ids, engine_api, replaced_ids) != container.id:
+                        replaced_ids.append(container.id)
+                except DaemonError as exc:
+                    errors.append(f"{container.name}: {exc}")
         if errors:
             raise CliError("; ".join(errors))
+        # This comes last, because a repeated way back finds the replacements through the old containers.
+        for container_id in replaced_ids:
+            self._engine.delete(f"/containers/{container_id}", v="0")
 
-    def _restore_bridge(self, bridge: Mapping[str, Any]) -> None:
-        for present in self._engine.get("/networks"):
-            if present["Name"] == bridge["Name"]:
-                if (present["Labels"] or {}) == bridge.get("Labels", {}):
-                    return
-                # The agent removes its own only after a while.
-                with _unless_gone():
-                    self._engine.delete(f"/networks/{present['Id']}")
-        self._engine.post("/networks/create", bridge)
+    def _restore_bridge(self, bridge: Mapping[str, Any]) -> str:
+        """Creates a bridge again unless it still exists, and returns its ID."""
+        for network in self._engine.get("/networks"):
+            if network["Name"] == bridge["Name"]:
+                if (network["Labels"] or {}) == bridge.get("Labels", {}):
+                    return str(network["Id"])
+                # This is the bridge of the overlay network, which the agent removes only after a while.
+                with _unless_status(HTTPStatus.NOT_FOUND):
+                    self._engine.delete(f"/networks/{network['Id']}")
+        return str(self._engine.post("/networks/create", bridge)["Id"])
 
-    def _restart(self, container: OldContainer) -> None:
-        path = f"/containers/{container.id}"
-        inspected = self._engine.get(f"{path}/json")
-        connected = inspected["NetworkSettings"].get("Networks") or {}
-        own = {bridge["Name"] for bridge in self._move.bridges}
-        # A container remembers the ids of its networks, and a bridge that was made again has another.
-        for name in sorted(own & container.networks.keys()) if not inspected["State"]["Running"] else ():
-            network = f"/networks/{quote(name, safe='')}"
-            if name in connected:
-                self._engine.post(f"{network}/disconnect", {"Container": container.id, "Force": True})
-            settings = container.networks[name]
-            self._engine.post(f"{network}/connect", {"Container": container.id, "EndpointConfig": settings})
-        self._engine.post(f"{path}/update", {"RestartPolicy": container.restart_policy})
+    def _restore_container(
+        self, container: OldContainer, bridge_ids: Mapping[str, str], engine_api: str, replaced_ids: Sequence[str]
+    ) -> str:
+        """Restores a container, and returns the ID or name of the container that has its place afterwards."""
+        inspected = self._engine.get(f"/containers/{container.id}/json")
+        stale_networks = _stale_networks(container, inspected, bridge_ids)
+        restored = container.id
+        if loses_mac_address(container, stale_networks, engine_api) or network_owner_id(inspected) in replaced_ids:
+            restored = self._replace(container, inspected)
+        if restored == container.id:
+            for name in stale_networks:
+                self._reconnect(container, inspected, name)
+        self._engine.post(f"/containers/{restored}/update", {"RestartPolicy": container.restart_policy})
         if container.was_running:
-            _progress([container], "Starting")
-            self._engine.post(f"{path}/start")
+            _report(container, "Starting")
+            # The engine answers with this status for a container that is paused already.
+            with _unless_status(*([HTTPStatus.CONFLICT] if container.was_paused else [])):
+                self._engine.post(f"/containers/{restored}/start")
+                if container.was_paused:
+                    self._engine.post(f"/containers/{restored}/pause")
+        return restored
+
+    def _reconnect(self, container: OldContainer, inspected: Mapping[str, Any], network: str) -> None:
+        path = f"/networks/{quote(network, safe='')}"
+        if network in (inspected["NetworkSettings"].get("Networks") or {}):
+            self._engine.post(f"{path}/disconnect", {"Container": container.id, "Force": True})
+        settings = container.networks[network]
+        self._engine.post(f"{path}/connect", {"Container": container.id, "EndpointConfig": settings})
+
+    def _replace(self, container: OldContainer, inspected: Mapping[str, Any]) -> str:
+        """Creates a container with the old one's name and settings, and returns that name. If the image is gone,
+        warns and returns the ID of the old container."""
+        image = ""
+        for reference in (inspected["Image"], inspected["Config"]["Image"]):
+            with _unless_status(HTTPStatus.NOT_FOUND):
+                if self._engine.get(f"/images/{reference}/json")["Id"] == inspected["Image"]:
+                    image = reference
+        if not image:
+            text = f"{container.name} cannot be created again without its image: have Docker Compose recreate it"
+            warn(None, [escaped(text)])
+            return container.id
+        _report(container, "Recreate")
+        if inspected["Name"].lstrip("/") == container.name:
+            # Docker Compose gives this name to a container that it is replacing, too.
+            self._engine.post(f"/containers/{container.id}/rename", name=f"{container.id[:12]}_{container.name}")
+        request = replacement_request(container, inspected, image, self._move.containers)
+        with _unless_status(HTTPStatus.CONFLICT):
+            self._engine.post("/containers/create", request, name=container.name)
+        return container.name
 
     def remove(self) -> None:
-        """Removes the containers, and none of their volumes. A cron job may have started one again."""
+        """Removes the containers, also one that a cron job has started again. Their volumes stay."""
         for container in self._move.containers:
-            with _unless_gone():
+            with _unless_status(HTTPStatus.NOT_FOUND):
                 self._engine.delete(f"/containers/{container.id}", v="0", force="1")
-                _progress([container], "Removed")
+                _report(container, "Removed")
 
 
-def _in_order(project: Project, containers: Sequence[OldContainer]) -> list[list[OldContainer]]:
-    """In groups, each after those with its dependencies. The loader has refused cycles."""
-    services = project.all_services
-    sorter = TopologicalSorter({each.service: () for each in containers})
-    for key, service in services.items():
+def _stale_networks(
+    container: OldContainer, inspected: Mapping[str, Any], bridge_ids: Mapping[str, str]
+) -> list[str]:
+    """Returns the networks to which a stopped container has to be connected again. A container remembers the IDs
+    of its networks, and a bridge that was created again has another ID."""
+    if inspected["State"]["Running"]:
+        return []
+    endpoints = inspected["NetworkSettings"].get("Networks") or {}
+    stale = []
+    for name in sorted(bridge_ids.keys() & container.networks.keys()):
+        # A container that has never started has no ID yet, and finds the network by its name.
+        if name not in endpoints or endpoints[name].get("NetworkID", "") not in ("", bridge_ids[name]):
+            stale.append(name)
+    return stale
+
+
+def _in_start_order(project: Project, containers: Sequence[OldContainer]) -> list[list[OldContainer]]:
+    """Returns the containers in groups, each after the groups that it depends on. The loader refuses cycles."""
+    sorter = TopologicalSorter({container.service: () for container in containers})
+    for key, service in project.all_services.items():
         sorter.add(key, *service.get("depends_on", ()))
     sorter.prepare()
     groups = []
     while ready := sorter.get_ready():
         sorter.done(*ready)
-        groups.append([each for each in containers if each.service in ready])
+        groups.append([container for container in containers if container.service in ready])
     return groups
 
 
-def _progress(containers: Iterable[OldContainer], word: str) -> None:
-    for container in containers:
-        note(f" Container {container.name} {word} ")
+def _report(container: OldContainer, progress: str) -> None:
+    note(f" Container {container.name} {progress} ")
 
 
 @contextmanager
-def _unless_gone() -> Iterator[None]:
+def _unless_status(*statuses: HTTPStatus) -> Iterator[None]:
+    """Ignores the engine's errors with these statuses."""
     try:
         yield
     except DaemonError as exc:
-        if exc.status != HTTPStatus.NOT_FOUND:
+        if exc.status not in statuses:
             raise

@@ -1,7 +1,7 @@
-"""The record of a move: where the project's data is, and how to make its old containers run again.
+"""The record of a move: what the project keeps from Docker Compose, and how to make its old containers run again.
 
-It is a config without the stack's label, so it outlasts ``down``, as the data does. It holds no progress but the
-end: a repeated command finds the rest on the hosts.
+The record is a config without the stack's label, so it outlasts ``down``, as the data does. The only progress that
+it stores is whether the move has finished. A repeated command finds all other progress on the hosts.
 """
 
 import base64
@@ -12,6 +12,7 @@ import msgspec
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
+from pyswarm.cli.deploy.move_in.kept_settings import KeptSettings, with_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.decoding import UNREADABLE_DATA
@@ -21,42 +22,67 @@ _MAX_NAME_CHARS = 64
 
 
 class OldContainer(msgspec.Struct, frozen=True):
-    """A container of Docker Compose as it was before the move. ``networks`` has, by name, the settings with which
-    it is connected again."""
+    """A container of Docker Compose as it was before the move."""
 
     id: str
     name: str
     service: str
     was_running: bool
     restart_policy: dict[str, Any]
+    #: The ``EndpointConfig`` that connects the container again, by the name of the network.
     networks: dict[str, dict[str, Any]]
+    was_paused: bool = False
 
 
 class Move(msgspec.Struct, frozen=True):
-    """``bridges`` are the requests that create the project's networks again. ``MovedIn`` has the rest."""
+    """The stored record. ``MovedIn`` describes the fields that have no comment here.
 
+    Release 0.5 wrote the fields up to ``is_finished``, so all later ones need a default.
+    """
+
+    #: The server from which the project has moved in.
     node_id: str
     containers: tuple[OldContainer, ...]
+    #: The requests that create the project's networks on the server again.
     bridges: tuple[dict[str, Any], ...]
     paths: dict[str, str]
     volumes: dict[str, dict[str, str]]
     socket_users: tuple[str, ...]
     is_finished: bool = False
+    live_paths: tuple[str, ...] = ()
+    copied_paths: dict[str, str] = {}
+    directory: str = ""
+    aliases: dict[str, dict[str, tuple[str, ...]]] = {}
+    settings: KeptSettings = KeptSettings()
 
     @property
     def moved_in(self) -> MovedIn:
-        """What every later ``up`` needs of it."""
-        return MovedIn(self.paths, self.volumes, self.socket_users, self.is_finished)
+        """The part of the record that the translation of the project needs."""
+        return MovedIn(
+            paths=self.paths,
+            volumes=self.volumes,
+            socket_users=self.socket_users,
+            is_finished=self.is_finished,
+            live_paths=self.live_paths,
+            copied_paths=self.copied_paths,
+            directory=self.directory,
+            aliases=self.aliases,
+        )
 
 
 def moved_project(client: Client, project: Project) -> Project:
-    """The project with its data where a move has found it; unchanged if it has not moved in."""
+    """Returns the project with all that the record of its move keeps, or unchanged if it has not moved in."""
     move = load_move(client, project.name)
-    return project if move is None else with_moved_data(project, move.moved_in)
+    return project if move is None else with_record(project, move)
+
+
+def with_record(project: Project, move: Move) -> Project:
+    """Returns the project as if its files had the data and the settings that the record keeps."""
+    return with_kept_settings(with_moved_data(project, move.moved_in), move.settings)
 
 
 def unfinished_move(project: str, command: str) -> str:
-    """Names the two ways out of a move that has begun. ``command`` is ``up`` as it was typed."""
+    """Returns the message with the two ways out of a move that has begun. ``command`` is the typed ``up``."""
     return (
         f"The move is not finished, and {project} may be down: '{command} --move-in' continues it, and "
         f"'{command.removesuffix(' up')} down' returns to Docker Compose"
@@ -64,8 +90,9 @@ def unfinished_move(project: str, command: str) -> str:
 
 
 def load_move(client: Client, project: str) -> Move | None:
-    """The project's record, if it has one. Raises CliError."""
-    if (config := _config(client, project)) is None:
+    """Returns the project's record, if it has one. Raises CliError."""
+    config = _find_config(client, project)
+    if config is None:
         return None
     return decode_move(base64.b64decode(config["Spec"]["Data"]), config["Spec"]["Name"], project)
 
@@ -81,9 +108,10 @@ def decode_move(data: bytes, config_name: str, project: str) -> Move:
 
 
 def save_move(client: Client, project: str, move: Move) -> None:
-    """Stores the record, in place of an earlier one."""
+    """Stores the record, and replaces an earlier record of the project."""
     data = base64.b64encode(msgspec.json.encode(move)).decode()
-    if (config := _config(client, project)) is None:
+    config = _find_config(client, project)
+    if config is None:
         name = derived_name(project, "moved-in", max_chars=_MAX_NAME_CHARS)
         client.post("/configs/create", {"Name": name, "Labels": {MOVED_IN_LABEL: project}, "Data": data})
     elif config["Spec"]["Data"] != data:
@@ -92,11 +120,12 @@ def save_move(client: Client, project: str, move: Move) -> None:
 
 
 def forget_move(client: Client, project: str) -> None:
-    """Deletes the record, if there is one."""
-    if (config := _config(client, project)) is not None:
+    """Deletes the project's record, if it has one."""
+    config = _find_config(client, project)
+    if config is not None:
         client.delete(f"/configs/{config['ID']}")
 
 
-def _config(client: Client, project: str) -> Any:
-    """Found by its label, which only admins may set."""
+def _find_config(client: Client, project: str) -> Any:
+    """Returns the config with the record, or None. It is found by its label, which only admins may set."""
     return next(iter(client.listed("configs", {"label": [f"{MOVED_IN_LABEL}={project}"]})), None)

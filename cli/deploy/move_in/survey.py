@@ -1,22 +1,25 @@
 """Finds a project of Docker Compose on the hosts, and compares it with the files. Changes nothing."""
 
-import posixpath
 from collections.abc import Iterator, Mapping, Sequence
+from http import HTTPStatus
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in import variables
 from pyswarm.cli.deploy.move_in.bridges import external_bridges
 from pyswarm.cli.deploy.move_in.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED, silent_hosts
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
-from pyswarm.cli.deploy.move_in.mounts import Matched, declared_by, file_references, match_mounts, portable_of
-from pyswarm.cli.deploy.move_in.old_project import old_bridge, old_container
+from pyswarm.cli.deploy.move_in.kept_settings import find_kept_settings
+from pyswarm.cli.deploy.move_in.mounts import file_references, match_mounts
+from pyswarm.cli.deploy.move_in.names import find_aliases
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command, is_of_compose_1
+from pyswarm.cli.deploy.move_in.old_project import remember_bridge, remember_container
 from pyswarm.cli.deploy.move_in.record import Move, load_move
-from pyswarm.cli.shared.errors import CliError, Unsupported
+from pyswarm.cli.deploy.move_in.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
+from pyswarm.cli.deploy.move_in.variables import differing_variables
+from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (
     COMPOSE_DIRECTORY_LABEL,
@@ -27,149 +30,252 @@ from pyswarm.common.docker.image_volumes import clean_path
 from pyswarm.common.docker.ownership import COMPOSE_ONE_OFF_LABEL, is_network_of_project
 from pyswarm.common.text import abridged
 
-_UPGRADE = "--move-in needs pyswarm 0.5 on the managers and the project's host: run 'pyswarm swarm upgrade'"
+#: The containers of one project, by the ID of their host.
+_ContainersByHost = Mapping[str, list[ForeignContainer]]
 
 
-class Old(NamedTuple):
-    """A container of a service in the files. ``inspected`` and ``image`` are as its engine shows them."""
-
-    container: ForeignContainer
-    inspected: Mapping[str, Any]
-    image: Mapping[str, Any]
-    mounts: Matched
-
-
-class Survey(NamedTuple):
-    """``host`` is the one among all ``hosts`` that has the project. ``is_resumed``: the move has begun before."""
+class FoundProject(NamedTuple):
+    """A project that Docker Compose runs, and that can move in."""
 
     hosts: list[ForeignHost]
-    host: ForeignHost
-    olds: list[Old]
+    #: The one of the ``hosts`` that has the project.
+    server: ForeignHost
+    #: The version of the API of the server's engine, such as ``1.41``.
+    engine_api: str
+    containers: list[ServiceContainer]
+    #: The record to store when the move begins.
     move: Move
+    #: Whether an earlier command has begun the move.
     is_resumed: bool
 
 
-def survey(client: Client, project: Project) -> Survey | Move:
-    """What is to move in. For a project that has, its record: only old containers may be left. Raises CliError."""
+def find_project(client: Client, project: Project, live_spellings: Sequence[str] = ()) -> FoundProject | Move:
+    """Returns the project that is to move in. If it has moved in already, returns the record of that move.
+
+    ``live_spellings`` are the paths of ``--keep-live``. Raises CliError if the project cannot move in.
+    """
     if swarm_if_admin(client) is None:
         raise CliError("--move-in needs the role admin, as it stops and removes containers of a host")
     try:
         hosts = foreign_hosts(client)
     except Unsupported as exc:
-        raise CliError(_UPGRADE) from exc
-    earlier = load_move(client, project.name)
-    found = {host.id: own for host in hosts if (own := [c for c in host.containers if c.project == project.name])}
-    if earlier is not None and _is_over(earlier, hosts, found):
-        return earlier
-    earlier = None if earlier is None or earlier.is_finished else earlier
-    host = _only_host(project.name, hosts, found)
-    if earlier is None and listed(client, "services", project.name):
+        raise CliError(UPGRADE_NEEDED) from exc
+    by_host: dict[str, list[ForeignContainer]] = {}
+    for host in hosts:
+        for container in sorted(host.containers, key=lambda container: container.name):
+            if container.project == project.name:
+                by_host.setdefault(host.id, []).append(container)
+    record = load_move(client, project.name)
+    if record is not None and _is_over(record, hosts, by_host):
+        return record
+    interrupted = None if record is None or record.is_finished else record
+    server = _only_server(project.name, hosts, by_host)
+    if interrupted is not None:
+        _require_no_half_replaced(interrupted, by_host[server.id])
+    elif listed(client, "services", project.name):
         raise CliError(
             f"the swarm has services of {project.name} already: to replace them by the project on "
-            f"{host.hostname}, run 'pyswarm compose -p {project.name} down' first"
+            f"{server.hostname}, run 'pyswarm compose -p {project.name} down' first"
         )
-    engine, containers = NodeEngine(client, host.id), sorted(found[host.id], key=lambda each: each.name)
-    inspected = {each.id: engine.get(f"/containers/{each.id}/json") for each in containers}
-    olds = [_old(engine, project, each, inspected[each.id]) for each in _of_services(project, host, containers)]
-    _require_same(client, project, host, olds, is_resumed=earlier is not None)
-    known = {each.id: each for each in earlier.containers} if earlier else {}
-    present = (network for network in host.networks if is_network_of_project(network.labels, project.name))
-    bridges = [
-        *(old_bridge(engine.get(f"/networks/{each.id}")) for each in (*present, *external_bridges(host, project))),
-        *(earlier.bridges if earlier else ()),
+    engine = NodeEngine(client, server.id)
+    inspected = {container.id: engine.get(f"/containers/{container.id}/json") for container in by_host[server.id]}
+    containers = [
+        _service_container(engine, project, server, container, inspected[container.id])
+        for container in _of_defined_services(project, server, by_host[server.id])
     ]
-    move = Move(
-        node_id=host.id,
-        containers=tuple(
-            known.get(each.id) or old_container(inspected[each.id], each.service) for each in containers
-        ),
-        bridges=tuple({bridge["Name"]: bridge for bridge in bridges}.values()),
-        paths={**(earlier.paths if earlier else {}), **_paths(client, project, host, olds)},
-        volumes=_anonymous_volumes(host, olds),
-        socket_users=tuple(sorted({old.container.service for old in olds if _has_socket(old.container)})),
+    _require_same_files(client, project, server, containers, is_resumed=interrupted is not None)
+    move = _new_record(client, project, server, containers, inspected, interrupted, live_spellings)
+    # The paths of services without a container are still copies at this point.
+    move, _ = with_live_paths(client, move, live_spellings)
+    engine_api = engine.get("/version")["ApiVersion"]
+    return FoundProject(hosts, server, engine_api, containers, move, is_resumed=interrupted is not None)
+
+
+def _new_record(
+    client: Client,
+    project: Project,
+    server: ForeignHost,
+    containers: Sequence[ServiceContainer],
+    inspected: Mapping[str, Mapping[str, Any]],
+    interrupted: Move | None,
+    live_spellings: Sequence[str],
+) -> Move:
+    """Returns the record of the move. ``inspected`` are all of the project's containers, by their ID.
+
+    An interrupted move has changed containers and removed networks, so its record wins over what the server shows.
+    """
+    earlier = interrupted or Move(server.id, (), (), {}, {}, ())
+    remembered = {container.id: container for container in earlier.containers}
+    for container_id, inspection in inspected.items():
+        remembered.setdefault(container_id, remember_container(project, inspection))
+    engine = NodeEngine(client, server.id)
+    own_networks = [network for network in server.networks if is_network_of_project(network.labels, project.name)]
+    bridges = {
+        network.name: remember_bridge(engine.get(f"/networks/{network.id}"))
+        for network in (*own_networks, *external_bridges(server, project))
+    }
+    bridges |= {bridge["Name"]: bridge for bridge in earlier.bridges}
+    directory = _directory_on_server(containers)
+    must_stay = {*live_spellings, *earlier.paths}
+    paths = choose_paths(client, project, server, containers, directory=directory, must_stay=must_stay)
+    return Move(
+        node_id=server.id,
+        containers=tuple(remembered[container_id] for container_id in inspected),
+        bridges=tuple(bridges.values()),
+        paths={**earlier.paths, **paths.kept},
+        volumes=_anonymous_volumes(server, containers),
+        socket_users=tuple(sorted({container.service for container in containers if _has_socket(container)})),
+        live_paths=tuple(sorted({*earlier.live_paths, *paths.live})),
+        copied_paths=paths.copied,
+        directory=directory,
+        aliases=earlier.aliases or find_aliases(project, containers),
+        settings=find_kept_settings(project, containers),
     )
-    return Survey(hosts, host, olds, move, earlier is not None)
 
 
-def _is_over(move: Move, hosts: list[ForeignHost], found: Mapping[str, list[ForeignContainer]]) -> bool:
-    """Whether there is nothing to go back to: the move has succeeded, or a user has removed the containers."""
+def _is_over(move: Move, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
+    """Returns whether there is nothing to go back to: the move has succeeded, or a user has removed the old
+    containers. Raises CliError if that is not known."""
     if move.is_finished:
-        return {each.id for own in found.values() for each in own} <= {each.id for each in move.containers}
+        present_ids = {container.id for containers in by_host.values() for container in containers}
+        return present_ids <= {container.id for container in move.containers}
     for host in hosts:
         if host.id == move.node_id and host.error:
             raise CliError(f"the move from {host.hostname} cannot go on until that host answers: {host.error}")
-    return not found
+    return not by_host
 
 
-def _only_host(name: str, hosts: list[ForeignHost], found: Mapping[str, list[ForeignContainer]]) -> ForeignHost:
-    having = [host for host in hosts if host.id in found]
-    if len(having) > 1:
+def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByHost) -> ForeignHost:
+    """Returns the host with the project's containers. Raises CliError unless there is exactly one."""
+    servers = [host for host in hosts if host.id in by_host]
+    if len(servers) > 1:
+        hostnames = abridged([server.hostname for server in servers], MAX_NAMED)
         raise CliError(
-            f"Docker Compose has containers of {name} on {abridged([h.hostname for h in having], MAX_NAMED)}: "
-            "run 'docker compose down' on those whose data you do not want"
+            f"Docker Compose has containers of {project} on {hostnames}: "
+            f"run '{compose_command(by_host[servers[0].id][0])} down' on those whose data you do not want"
         )
-    if having:
-        return having[0]
-    others = sorted({each.project for host in hosts for each in host.containers} - {""})
+    if servers:
+        return servers[0]
+    other_projects = sorted({container.project for host in hosts for container in host.containers} - {""})
     raise CliError(
-        f"no host has containers of Docker Compose for {name}: "
-        + "".join(f"{text}; " for text in silent_hosts(hosts, name))
-        + (f"choose another project with -p ({abridged(others, MAX_NAMED)}), or " if others else "")
+        f"no host has containers of Docker Compose for {project}: "
+        + "".join(f"{text}; " for text in silent_hosts(hosts, project))
+        + (
+            f"choose another project with -p ({abridged(other_projects, MAX_NAMED)}), or "
+            if other_projects
+            else ""
+        )
         + "run 'docker compose up -d' on its server, as only its containers say where its data is"
     )
 
 
-def _of_services(
-    project: Project, host: ForeignHost, containers: list[ForeignContainer]
+def _require_no_half_replaced(interrupted: Move, containers: Sequence[ForeignContainer]) -> None:
+    """Raises CliError if the way back was interrupted while it replaced a container, which then exists twice."""
+    names = {container.id: container.name for container in interrupted.containers}
+    for container in containers:
+        if names.get(container.id, container.name) != container.name:
+            raise CliError("the way back to Docker Compose was interrupted, and 'down' has to finish it first")
+
+
+def _of_defined_services(
+    project: Project, server: ForeignHost, containers: list[ForeignContainer]
 ) -> Iterator[ForeignContainer]:
-    """Without the ended ones of ``docker compose run``, and of services that the files no longer have."""
+    """Yields the containers of the services in the files. Raises CliError if another container of the project
+    runs: that of ``docker compose run``, or that of a service which the move would not start."""
     for container in containers:
         is_one_off = container.labels.get(COMPOSE_ONE_OFF_LABEL) == "True"
         if container.is_running and (is_one_off or container.service not in project.model["services"]):
             profiles = project.disabled.get(container.service, {}).get("profiles")
             remedy = f"add --profile {profiles[0]}" if profiles else "name all files of the project with -f"
             raise CliError(
-                f"the container {container.name} runs on {host.hostname}, and no service would replace it: "
+                f"the container {container.name} runs on {server.hostname}, and no service would replace it: "
                 f"{'wait until it ends' if is_one_off else remedy}, or run 'docker stop {container.name}' there"
             )
         if not is_one_off and container.service in project.all_services:
             yield container
 
 
-def _old(engine: NodeEngine, project: Project, container: ForeignContainer, inspected: Mapping[str, Any]) -> Old:
-    image = engine.get(f"/images/{inspected['Image']}/json")
-    declared = [clean_path(path) for path in (image.get("Config") or {}).get("Volumes") or ()]
-    return Old(container, inspected, image, match_mounts(project, container, declared))
+def _service_container(
+    engine: NodeEngine,
+    project: Project,
+    server: ForeignHost,
+    container: ForeignContainer,
+    inspected: Mapping[str, Any],
+) -> ServiceContainer:
+    """Finds the container's image and matches its mounts. Raises CliError if the service has no image.
 
-
-def _require_same(
-    client: Client, project: Project, host: ForeignHost, olds: Sequence[Old], *, is_resumed: bool
-) -> None:
-    """Names what differs, and never its values."""
-    found: dict[str, str] = {}
-    for old in olds:
-        key, parts = old.container.service, []
-        if key in project.model["services"]:
-            if names := list(variables.differing(project, key, old.inspected, old.image)):
-                parts.append(f"other variables ({', '.join(names)})")
-            if names := list(_differing_files(client, project, host, old)):
-                parts.append(f"other secrets or configs ({', '.join(names)})")
-        if old.mounts.differing:
-            parts.append(f"other mounts ({', '.join(sorted(old.mounts.differing))})")
-        if parts:
-            found[key] = f"{key} has {' and '.join(parts)}"
-    if found:
-        directory = olds[0].container.labels.get(COMPOSE_DIRECTORY_LABEL)
-        # Once the move has begun, that would start the old containers beside the tasks.
-        apply = "" if is_resumed else ", or apply changes there with 'docker compose up -d' first"
+    With containerd's image store, a new build deletes the image of a running container. The service then starts
+    with the image that has its name now, as it would at the next ``up`` of Docker Compose.
+    """
+    image_name = inspected["Config"]["Image"]
+    image = _first_image(engine, (inspected["Image"], image_name, project.image_of(container.service)))
+    if not image and container.service in project.model["services"]:
+        option = " --build" if "build" in project.model["services"][container.service] else ""
         raise CliError(
-            f"these files differ from what runs on {host.hostname}: {'; '.join(found.values())}: copy .env and "
-            f"the other files from {directory or 'the project'} there{apply}"
+            f"the image {image_name} of {container.service} no longer exists on {server.hostname}: run "
+            f"'{compose_command(container)} up -d{option} {container.service}' there first"
         )
+    volume_paths = ((image or inspected).get("Config") or {}).get("Volumes") or ()
+    mounts = match_mounts(project, container, [clean_path(path) for path in volume_paths])
+    return ServiceContainer(container, inspected, image, mounts)
 
 
-def _differing_files(client: Client, project: Project, host: ForeignHost, old: Old) -> Iterator[str]:
-    for target, kind, key in file_references(project, old.container.service):
+def _first_image(engine: NodeEngine, references: Sequence[str]) -> Any:
+    """Returns the inspection of the first of these images that the engine has, or an empty mapping."""
+    for reference in references:
+        try:
+            return engine.get(f"/images/{reference}/json")
+        except DaemonError as exc:
+            if exc.status != HTTPStatus.NOT_FOUND:
+                raise
+    return {}
+
+
+def _require_same_files(
+    client: Client,
+    project: Project,
+    server: ForeignHost,
+    containers: Sequence[ServiceContainer],
+    *,
+    is_resumed: bool,
+) -> None:
+    """Raises CliError if the files would give a service other variables, secrets or data than its container has.
+    The error names what differs, and never the values."""
+    by_service: dict[str, str] = {}
+    for container in containers:
+        parts = []
+        if container.service in project.model["services"]:
+            if variables := differing_variables(project, container):
+                parts.append(f"other variables ({', '.join(variables)})")
+            if secrets := list(_differing_secrets(client, project, server, container)):
+                parts.append(f"other secrets or configs ({', '.join(secrets)})")
+        if container.mounts.differing:
+            parts.append(f"other mounts ({', '.join(sorted(container.mounts.differing))})")
+        if parts:
+            by_service[container.service] = f"{container.service} has {' and '.join(parts)}"
+    if not by_service:
+        return
+    first = containers[0].listed
+    remedy = f"copy .env and the other files from {_directory_on_server(containers) or 'the project'} there"
+    # Once the move has begun, Docker Compose would start the old containers beside the tasks.
+    if not is_resumed:
+        remedy += f", or apply changes there with '{compose_command(first)} up -d' first"
+    if is_of_compose_1(first) and _has_dollar_sign(containers):
+        remedy += "; Docker Compose 1 keeps a $ in env files, so put such values in single quotes"
+    differences = "; ".join(by_service.values())
+    raise CliError(f"these files differ from what runs on {server.hostname}: {differences}: {remedy}")
+
+
+def _has_dollar_sign(containers: Sequence[ServiceContainer]) -> bool:
+    """Returns whether a variable of the containers has a ``$``, which later releases take for a reference."""
+    return any("$" in text for container in containers for text in container.inspected["Config"].get("Env") or ())
+
+
+def _differing_secrets(
+    client: Client, project: Project, server: ForeignHost, container: ServiceContainer
+) -> Iterator[str]:
+    """Yields the keys of the secrets and configs whose content differs from what the container has."""
+    for target, kind, key in file_references(project, container.service):
         declared = project.model.get(kind, {}).get(key, {})
         if declared.get("file"):
             wanted = local_files(declared["file"])
@@ -177,72 +283,40 @@ def _differing_files(client: Client, project: Project, host: ForeignHost, old: O
             wanted = {"": (project.variable_of(kind, key, "environment") or "").encode(errors="surrogateescape")}
         else:
             continue
-        if container_files(client, host.id, old.container.id, target) not in (None, wanted):
+        if container_files(client, server.id, container.listed.id, target) not in (None, wanted):
             yield key
 
 
-def _paths(client: Client, project: Project, host: ForeignHost, olds: Sequence[Old]) -> dict[str, str]:
-    """The server's paths that stay in use: all that is written, and what is read unless this copy has it too."""
-    mounts = [mount for old in olds for mount in old.mounts.paths]
-    sources = {mount.portable: mount.source for mount in mounts}
-    for mount in mounts:
-        if mount.source != sources[mount.portable]:
-            raise CliError(
-                f"{mount.portable} is both {mount.source} and {sources[mount.portable]} on {host.hostname}: "
-                "run 'docker compose up -d' in the right directory there first"
-            )
-    kept = {mount.path: mount for mount in mounts if not mount.is_sent}
-    for mount in sorted(mounts, key=lambda mount: mount.path):
-        if any(is_within(mount.path, path) for path in kept):
-            continue
-        local = None if any(is_below(path, mount.path) for path in kept) else local_files(mount.path)
-        if local is None or local != container_files(client, host.id, mount.container.id, mount.target):
-            kept[mount.path] = mount
-    paths = {mount.portable: mount.source for mount in kept.values()}
-    return {**_unmounted_paths(client, project, host, olds), **paths}
+def _directory_on_server(containers: Sequence[ServiceContainer]) -> str:
+    """Returns the project's directory on the server, or an empty text if no container names it."""
+    for container in containers:
+        directory = container.listed.labels.get(COMPOSE_DIRECTORY_LABEL, "")
+        if directory.startswith("/"):
+            return directory
+    return ""
 
 
-def _unmounted_paths(client: Client, project: Project, host: ForeignHost, olds: Sequence[Old]) -> dict[str, str]:
-    """What the server has for services without a container, as those of another profile. Asks whether the host
-    can keep paths, too."""
-    directory = next(filter(None, (old.container.labels.get(COMPOSE_DIRECTORY_LABEL) for old in olds)), "")
-    written = (
-        portable_of(project, one.mount["source"])
-        for key in project.all_services.keys() - {old.container.service for old in olds}
-        for one in declared_by(project, key)
-        if one.mount["type"] == "bind" and one.is_writable and directory.startswith("/")
-    )
-    paths = {each: posixpath.normpath(posixpath.join(directory, each)) for each in written if each.startswith(".")}
-    nodes = client.post("/pyswarm/stacks/hosts", {"Paths": list(paths.values())})
-    node = next(node for node in nodes if node["ID"] == host.id)
-    if node.get("Error"):
-        raise CliError(f"{host.hostname} does not answer: {node['Error']}")
-    if not node.get("KeepsPaths"):
-        raise CliError(_UPGRADE)
-    if node.get("State"):
-        raise CliError(f"{host.hostname} takes no tasks, as it is {node['State']}: see 'pyswarm node ls'")
-    states = zip(paths.items(), node.get("Paths", ()), strict=True)
-    return dict(item for item, state in states if state == "data")
-
-
-def _anonymous_volumes(host: ForeignHost, olds: Sequence[Old]) -> dict[str, dict[str, str]]:
-    """Those in the files. Raises CliError for any anonymous volume that has no single place in the swarm."""
-    found: dict[str, dict[str, str]] = {}
+def _anonymous_volumes(server: ForeignHost, containers: Sequence[ServiceContainer]) -> dict[str, dict[str, str]]:
+    """Returns the names of the anonymous volumes in the files, by service and target. Raises CliError for any
+    anonymous volume that has no single place in the swarm."""
+    volumes: dict[str, dict[str, str]] = {}
     owners: dict[str, str] = {}
-    for old in olds:
-        key = old.container.service
-        if old.mounts.anonymous and found.setdefault(key, old.mounts.anonymous) != old.mounts.anonymous:
+    for container in containers:
+        service, anonymous = container.service, container.mounts.anonymous
+        if anonymous and volumes.setdefault(service, anonymous) != anonymous:
             raise CliError(
-                f"the containers of {key} each have a volume at {next(iter(old.mounts.anonymous))}, and only one "
-                f"can be taken along: run 'docker compose up -d --scale {key}=1' on {host.hostname} first"
+                f"the containers of {service} each have a volume at {next(iter(anonymous))}, and only one can be "
+                f"taken along: run '{compose_command(container.listed)} up -d --scale {service}=1' on "
+                f"{server.hostname} first"
             )
-        for target, name in old.mounts.of_image.items():
-            if owners.setdefault(name, key) != key:
+        for target, name in container.mounts.of_image.items():
+            if owners.setdefault(name, service) != service:
                 raise CliError(
-                    f"{owners[name]} and {key} share the VOLUME {target} of an image: give it a named volume"
+                    f"{owners[name]} and {service} share the VOLUME {target} of an image: give it a named volume"
                 )
-    return found
+    return volumes
 
 
-def _has_socket(container: ForeignContainer) -> bool:
-    return any(mount.type == "bind" and mount.source in ENGINE_SOCKETS for mount in container.mounts)
+def _has_socket(container: ServiceContainer) -> bool:
+    """Returns whether the container mounts the socket of the engine."""
+    return any(mount.type == "bind" and mount.source in ENGINE_SOCKETS for mount in container.listed.mounts)

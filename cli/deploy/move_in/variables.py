@@ -1,59 +1,94 @@
-"""Compares the values that variables give a service with those that its container has. Pure.
+"""Compares a service's variables and settings in the files with those of its container. Pure.
 
 A copy of the project that lacks the server's ``.env`` would start the services with other passwords, or with none.
+So a difference that a variable may have caused stops the move. Any other difference is an edit that the move
+applies, and that its plan lists.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.value import Value
+from pyswarm.cli.deploy.move_in.kept_settings import PROXY_VARIABLES
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, environment_of
 from pyswarm.common.docker.image import with_tag
 
 _ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - nothing is bound
+#: Docker Compose 1 adds this when it recreates a container that has an anonymous volume. Only the first Docker
+#: Swarm read it.
+_AFFINITY_VARIABLE = "affinity:container"
 
 
-def differing(project: Project, key: str, container: Mapping[str, Any], image: Mapping[str, Any]) -> Iterator[str]:
-    """The names of the variables that differ, and the service's keys that differ and have variables in them.
-    ``container`` and ``image`` are as an engine inspects them."""
-    service, config = project.model["services"][key], container["Config"]
-    given = {name: value for name, value in service.get("environment", {}).items() if value is not None}
-    wanted, present = _pairs((image.get("Config") or {}).get("Env")) | given, _pairs(config.get("Env"))
-    # A variable without a value also takes that of the image away.
-    unset = {text for text in config.get("Env") or () if "=" not in text} - given.keys()
-    yield from sorted(name for name in {*wanted, *present} - unset if wanted.get(name) != present.get(name))
+def differing_variables(project: Project, container: ServiceContainer) -> list[str]:
+    """Returns the names of the variables that differ, and a phrase for each differing key that has variables."""
+    in_files = project.model["services"][container.service].get("environment", {})
+    in_image = environment_of(container.image.get("Config"))
+    differing = []
+    for name in _changing_variables(project, container):
+        is_of_new_image = container.has_lost_image and name in in_image and name not in in_files
+        if not is_of_new_image:
+            differing.append(name)
+    for key in _differing_keys(project, container):
+        if _has_variables(project.position("services", container.service, key)):
+            differing.append(f"those in its {key}")
+    return differing
+
+
+def edited_keys(project: Project, container: ServiceContainer) -> list[str]:
+    """Returns the service's keys that have been edited since the container was made."""
+    keys = _differing_keys(project, container)
+    return [key for key in keys if not _has_variables(project.position("services", container.service, key))]
+
+
+def variables_of_new_image(project: Project, container: ServiceContainer) -> list[str]:
+    """Returns the names of the variables that change because the service starts with another image."""
+    return _changing_variables(project, container) if container.has_lost_image else []
+
+
+def _changing_variables(project: Project, container: ServiceContainer) -> list[str]:
+    """Returns the names of the variables that would have another value in the service's tasks."""
+    config = container.inspected["Config"]
+    in_files = project.model["services"][container.service].get("environment", {})
+    with_value = {name: value for name, value in in_files.items() if value is not None}
+    wanted = environment_of(container.image.get("Config")) | with_value
+    present = environment_of(config)
+    # A variable without a value also takes the image's value away.
+    unset = {text for text in config.get("Env") or () if "=" not in text} - with_value.keys()
+    added_by_compose = {_AFFINITY_VARIABLE, *PROXY_VARIABLES} - in_files.keys()
+    compared = {*wanted, *present} - unset - added_by_compose
+    return sorted(name for name in compared if wanted.get(name) != present.get(name))
+
+
+def _differing_keys(project: Project, container: ServiceContainer) -> list[str]:
+    """Returns the keys that the files give the service, and whose values differ from the container's."""
+    service, config = project.model["services"][container.service], container.inspected["Config"]
     labels = config.get("Labels") or {}
+    # A container that a failed move had to create again may name its image by the ID.
+    is_image_named = config["Image"] != container.inspected["Image"]
     is_same = {
-        "image": with_tag(project.image_of(key)) == with_tag(config["Image"]),
+        "image": not is_image_named or with_tag(project.image_of(container.service)) == with_tag(config["Image"]),
         "command": (service.get("command") or []) == (config.get("Cmd") or []),
         "entrypoint": (service.get("entrypoint") or []) == (config.get("Entrypoint") or []),
         "user": service.get("user", "") == config.get("User", ""),
         "labels": all(labels.get(name) == value for name, value in service.get("labels", {}).items()),
-        "ports": _bindings(service.get("ports", ())) == _bindings_of(container),
+        "ports": _bindings(service.get("ports", ())) == _bindings_of(container.inspected),
     }
-    for field in is_same:
-        written = project.source.get("services", key, field)
-        if not is_same[field] and written is not None and _has_variables(written):
-            yield f"those in its {field}"
-
-
-def published_ports(container: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """The protocol and the host's port, or range of ports, of each binding that names one."""
-    for port, bindings in (container["HostConfig"].get("PortBindings") or {}).items():
-        yield from ((port.partition("/")[2], each["HostPort"]) for each in bindings or () if each.get("HostPort"))
+    written = [key for key in is_same if project.source.get("services", container.service, key) is not None]
+    return [key for key in written if not is_same[key]]
 
 
 def _bindings(ports: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
+    """Returns the host's address and port for each port of a service."""
     return {(port.get("host_ip") or _ANY_ADDRESS, str(port.get("published") or 0)) for port in ports}
 
 
-def _bindings_of(container: Mapping[str, Any]) -> set[tuple[str, str]]:
-    bound = (each for ones in (container["HostConfig"].get("PortBindings") or {}).values() for each in ones or ())
-    return _bindings({"host_ip": each.get("HostIp"), "published": each.get("HostPort")} for each in bound)
-
-
-def _pairs(env: Iterable[str] | None) -> dict[str, str]:
-    return {name: value for name, is_set, value in (text.partition("=") for text in env or ()) if is_set}
+def _bindings_of(inspected: Mapping[str, Any]) -> set[tuple[str, str]]:
+    ports = []
+    for bindings in (inspected["HostConfig"].get("PortBindings") or {}).values():
+        for binding in bindings or ():
+            ports.append({"host_ip": binding.get("HostIp"), "published": binding.get("HostPort")})
+    return _bindings(ports)
 
 
 def _has_variables(value: Value) -> bool:

@@ -1,6 +1,6 @@
 """Returns a project whose move is not finished to Docker Compose. Each step may be repeated."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
@@ -8,6 +8,7 @@ from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
+from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
 from pyswarm.cli.deploy.move_in.old_project import OldProject
 from pyswarm.cli.deploy.move_in.record import Move, forget_move
 from pyswarm.cli.shared.errors import CliError
@@ -17,39 +18,45 @@ from pyswarm.common.docker.labels import STACK_LABEL
 
 
 def go_back(client: Client, project: Project, move: Move, hosts: Sequence[ForeignHost]) -> str:
-    """Call it once the project's services are removed. Returns a line about the outcome, or raises CliError."""
-    name, hostnames = project.name, {host.id: host.hostname for host in hosts}
-    hostname = hostnames[move.node_id]
-    _require_exited(client, name, move.node_id, hostnames)
+    """Restores the old containers and their networks, and returns a line about the outcome. Raises CliError.
+
+    Call it once the project's services are removed.
+    """
+    name, server = project.name, next(host for host in hosts if host.id == move.node_id)
+    _require_tasks_ended(client, name, server, {host.id: host.hostname for host in hosts})
     bridges = SharedBridges(client, project, move, hosts)
     bridges.revert()
     OldProject(client, project, move).restore()
     bridges.reconnect_others()
     forget_move(client, name)
-    if not any(container.was_running for container in move.containers):
-        start = f"'docker compose -p {name} start' on {hostname} starts it"
-        return f"{name} has not moved in, and is stopped as before: {start}"
-    return f"{name} has not moved in, and runs with Docker Compose on {hostname} as before"
+    if any(container.was_running for container in move.containers):
+        return f"{name} has not moved in, and runs with Docker Compose on {server.hostname} as before"
+    start = f"'docker compose -p {name} start'"
+    if any(container.project == name and is_of_compose_1(container) for container in server.containers):
+        start = f"'docker-compose -p {name} start' in its directory"
+    return f"{name} has not moved in, and is stopped as before: {start} on {server.hostname} starts it"
 
 
-def has_left(client: Client, project: str, home: ForeignHost) -> bool:
-    """Whether the swarm has data of the old containers on another host by now, as after a failover."""
-    sources = {mount.source for each in home.containers if each.project == project for mount in each.mounts}
+def has_left(client: Client, project: str, server: ForeignHost) -> bool:
+    """Returns whether the swarm has data of the old containers on another host by now, as after a failover."""
+    containers = [container for container in server.containers if container.project == project]
+    sources = {mount.source for container in containers for mount in container.mounts}
     return any(
-        volume["Pyswarm"]["NodeID"] != home.id
+        volume["Pyswarm"]["NodeID"] != server.id
         and any(claim["ServiceName"].startswith(f"{project}_") for claim in volume["Pyswarm"]["Claims"])
         and any(is_within(source, volume["Name"]) for source in sources)
         for volume in client.get("/pyswarm/volumes")["Volumes"]
     )
 
 
-def _require_exited(client: Client, project: str, home_id: str, hostnames: dict[str, str]) -> None:
-    """A task on a host that is down may still write to a network file system."""
+def _require_tasks_ended(client: Client, project: str, server: ForeignHost, hostnames: Mapping[str, str]) -> None:
+    """Raises CliError while a task of the project may still write to the old containers' data."""
     for task in listed(client, "tasks", project):
         node_id = task.get("NodeID", "")
-        may_write = node_id == home_id or task["Spec"]["ContainerSpec"].get("Mounts")
+        # A task on another host that is down may still write to a network file system.
+        may_write = node_id == server.id or task["Spec"]["ContainerSpec"].get("Mounts")
         if node_id and may_write and not has_ended(task):
             raise CliError(f"a task may still run on {hostnames.get(node_id, node_id)}")
-    for container in NodeEngine(client, home_id).get("/containers/json"):
+    for container in NodeEngine(client, server.id).get("/containers/json"):
         if (container["Labels"] or {}).get(STACK_LABEL) == project:
-            raise CliError(f"the container {container['Id'][:12]} still runs on {hostnames[home_id]}")
+            raise CliError(f"the container {container['Id'][:12]} still runs on {server.hostname}")

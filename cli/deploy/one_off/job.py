@@ -47,6 +47,7 @@ def with_job(project: Project, job: Job) -> Project:
         "image": project.image_of(job.service),
         "environment": {**given.get("environment", {}), **job.overrides.get("environment", {})},
         "labels": without_schedule_labels(without_domain_labels(given.get("labels", {}))),
+        "volumes": _with_own_anonymous_volumes(project, job.service),
         "networks": dict.fromkeys(given.get("networks", ())),
         "healthcheck": {"disable": True},
         "restart": "no",
@@ -60,6 +61,17 @@ def with_job(project: Project, job: Job) -> Project:
         model={**project.model, "services": {**kept, job.key: once}},
         disabled={**project.disabled, **{key: one for key, one in services.items() if key not in kept}},
     )
+
+
+def _with_own_anonymous_volumes(project: Project, service: str) -> list[dict[str, Any]]:
+    """Returns the service's mounts for the job. A move from Docker Compose has named the service's anonymous
+    volumes, and the job must get new ones."""
+    moved_volumes = {} if project.moved_in is None else project.moved_in.volumes.get(service, {})
+    mounts = []
+    for mount in project.model["services"][service].get("volumes", ()):
+        is_moved = mount["type"] == "volume" and mount.get("source") in moved_volumes.values()
+        mounts.append({**mount, "source": ""} if is_moved else mount)
+    return mounts
 
 
 def finish_spec(translation: Translation, name: str, service: dict[str, Any], *, is_attached: bool) -> None:

@@ -36,7 +36,9 @@ def pull(
 ) -> None:
     """Ask the registries for the newest version of each image. The next 'up' deploys these versions, and each
     host then downloads what its tasks need. Images that the project builds are left out."""
-    project = current_project(services)
+    from pyswarm.cli.deploy.move_in.record import moved_project
+
+    project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
     built = {with_tag(project.image_of(key)) for key, each in project.all_services.items() if "build" in each}
     say = (lambda _line: None) if quiet else note

@@ -45,11 +45,13 @@ class HostPath(NamedTuple):
 
 
 class Mounted(NamedTuple):
-    """A mount as the file has it. ``path`` is empty unless it shows a path of the host."""
+    """A mount as the file has it. ``path`` is empty unless it shows a path of the host. ``is_live``: the move from
+    Docker Compose has kept the path, which is then backed up as if a label included it."""
 
     path: str
     is_writable: bool
     is_of_client: bool
+    is_live: bool = False
 
 
 class _Label(NamedTuple):
@@ -90,11 +92,12 @@ def host_paths(
             labels[path].append(label)
     found = []
     for name, own in mounts.items():
-        for target, (path, is_writable, _) in own.items():
+        for target, (path, is_writable, _, is_live) in own.items():
             if not path:
                 continue
             given = labels.get(path, [])
             is_included = any(label.service == name and not label.is_excluded for label in given)
+            is_included |= is_live and name not in spread
             why = why_left_out(path) or ("is mounted on several hosts" if name in spread else "")
             why = why or (_EXCLUDED if any(label.is_excluded for label in given) else "")
             options = {key: text for label in given for key, text in label.options.items()}

@@ -33,6 +33,10 @@ class Sent(NamedTuple):
         return [{"source": name, "target": part_target(target, at)} for at, name in enumerate(self.secrets)]
 
 
+class TooLargeToSend(ValueError):
+    """A path, or all paths of a service or a project together, exceed what secrets can carry."""
+
+
 class SentPaths:
     """Reads each path once, however many services mount it."""
 
@@ -46,7 +50,7 @@ class SentPaths:
         return {name: {"name": name, "content": content} for name, content in secrets}
 
     def send(self, path: str, portable: str, mount_points: Mapping[str, int], earlier: list[Sent]) -> Sent:
-        """``earlier`` is what the same service gets already. Raises ValueError."""
+        """``earlier`` is what the same service gets already. Raises TooLargeToSend or another ValueError."""
         unique = repr(sorted(mount_points.items())) if mount_points else ""
         # Tells ``up`` whether a service has an empty directory already, or would lose its files.
         unique += "" if os.path.exists(path) else "missing"
@@ -59,12 +63,9 @@ class SentPaths:
         except OSError as exc:
             raise ValueError(f"cannot read {exc.filename or path}: {exc.strerror}") from exc
         except InvalidArgument as exc:
-            raise ValueError(
-                f"{portable} is too large, as {exc}: build it into the image, or copy it to a host and mount it "
-                "by its absolute path"
-            ) from exc
+            raise TooLargeToSend(f"{portable} is too large, as {exc}") from exc
         if sum(len(part) for sent in self._sent.values() for part in sent.secrets.values()) > MAX_CONTENTS_BYTES:
-            raise ValueError(f"the project's files exceed the limit of {MAX_CONTENTS_BYTES // 2**20} MiB")
+            raise TooLargeToSend(f"the project's files exceed the limit of {MAX_CONTENTS_BYTES // 2**20} MiB")
         return self._sent[name]
 
 

@@ -2,6 +2,7 @@
 
 import os
 import posixpath
+import shlex
 from collections.abc import Iterator
 
 from pyswarm.cli.composefile.cluster.mounts import sharing
@@ -21,7 +22,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import (
     without_path_labels,
 )
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
-from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths
+from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths, TooLargeToSend
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, Storage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
 from pyswarm.cli.composefile.cluster.notices import Notices
@@ -119,17 +120,16 @@ class _Mounts:
 
     def _host_paths(self, notices: Notices) -> list[HostPath]:
         mounts: dict[str, dict[str, Mounted]] = {}
+        live_paths = () if self._project.moved_in is None else self._project.moved_in.live_paths
         # A service that is left out has no mounts if they are invalid, and its labels must not fail then.
         for name in (
             name for name in self._services if self._declared[name] or name not in self._project.disabled
         ):
             attached = {one.target: host_path_of(mount, self.volumes) for mount, one in self._attached(name)}
-            mounts[name] = {
-                one.target: Mounted(
-                    attached.get(one.target, ""), one.is_writable, bool(client_path(one, self._paths))
-                )
-                for one in self._declared[name]
-            }
+            mounts[name] = {}
+            for one in self._declared[name]:
+                path, is_of_client = attached.get(one.target, ""), bool(client_path(one, self._paths))
+                mounts[name][one.target] = Mounted(path, one.is_writable, is_of_client, path in live_paths)
         spread = {name for name, service in self._services.items() if sharing.is_spread(service)}
         return host_paths(self._services, mounts, spread, notices)
 
@@ -192,11 +192,24 @@ class _Mounts:
             inner = {posixpath.relpath(at, one.target): modes[at] for at in modes if is_below(at, one.target)}
             try:
                 found.append(self.sent.send(path, self._paths.portable(path), inner, found))
+            except TooLargeToSend as exc:
+                raise one.error(f"{exc}: {self._remedy_for_size(name, self._paths.portable(path))}") from exc
             except ValueError as exc:
                 raise one.error(str(exc)) from exc
             service["secrets"] = [*service.get("secrets", ()), *found[-1].references(one.target)]
             if found[-1].file is None:
                 service.setdefault("secret_archives", []).append(one.target)
+
+    def _remedy_for_size(self, name: str, portable: str) -> str:
+        """Returns what to do about a path that is too large to send to the service called ``name``."""
+        moved_in = self._project.moved_in
+        server_path = "" if moved_in is None else moved_in.server_path(portable)
+        if server_path and not sharing.is_spread(self._services[name]):
+            return (
+                f"run 'up' with --keep-live {shlex.quote(portable)}, so that the services use {server_path} on "
+                "the server from which the project has moved in"
+            )
+        return "build it into the image, or copy it to a host and mount it by its absolute path"
 
     def _notices(self, one: Declared) -> Iterator[str]:
         mount, path = one.mount, client_path(one, self._paths)

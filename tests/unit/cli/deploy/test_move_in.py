@@ -13,7 +13,6 @@ from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
-from pyswarm.cli.deploy.move_in.variables import differing
 from pyswarm.cli.deploy.move_in.way_back import has_left
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
@@ -47,7 +46,7 @@ def test_mounts_correspond_by_their_target(shop: Path) -> None:
     matched = match_mounts(project, old, ["/image"])
     assert (matched.named, matched.anonymous) == ({"/named": "shop_data"}, {"/anonymous": ANONYMOUS})
     assert (matched.of_image, matched.differing) == ({"/image": "b" * 64}, [])
-    assert [(each.portable, each.source, each.is_sent) for each in matched.paths] == [
+    assert [(mount.portable, mount.server_path, mount.can_be_sent) for mount in matched.relative] == [
         ("./db", "/srv/shop/db", False), ("./site", "/srv/shop/site", True), ("./up", "/srv/shop/up", False),
     ]  # fmt: skip
 
@@ -77,31 +76,6 @@ def test_every_copy_mounts_the_servers_data(shop: Path, is_on_server: bool) -> N
     assert sources == {"/db": f"{server}/db", "/wal": f"{server}/db/wal", "/anonymous": ANONYMOUS, "/x": "/srv/x"}
     assert translation.stack.services[0]["Labels"]["pyswarm.compose.moved-in"] == "shop"
     assert not any("write ./" in notice for notice in translation.notices)
-
-
-@pytest.mark.parametrize(
-    ("setting", "config", "names"),
-    [
-        ("environment: {A: '${A:-}', TZ: UTC}", {"Env": ["A=secret", "TZ=UTC", "PATH=/bin"]}, ["A"]),
-        ("environment: [A]", {"Env": ["A=secret", "PATH=/bin"]}, ["A"]),
-        ("environment: [A, PATH]", {"Env": ["A", "PATH"]}, []),
-        ("environment: {PATH: /opt}", {"Env": ["PATH=/opt"]}, []),
-        ("command: serve --password ${A:-none}", {"Cmd": ["serve", "--password", "x"]}, ["those in its command"]),
-        ("command: serve --password ${A:-none}", {"Cmd": ["serve", "--password", "none"]}, []),
-        ("command: serve --edited", {"Cmd": ["serve"]}, []),
-        ("labels: ['rule=Host(${A:-})']", {"Labels": {"rule": "Host(shop)"}}, ["those in its labels"]),
-        ("ports: ['${A:-80}:80']", {}, ["those in its ports"]),
-        ("ports: ['${A:-8080}:80']", {}, []),
-        ("ports: ['${A:-}:80']", {}, ["those in its ports"]),
-        ("ports: ['${A:-127.0.0.1}:8080:80']", {}, ["those in its ports"]),
-        ("ports: ['${A:-0.0.0.0}:8080:80']", {}, []),
-    ],
-)
-def test_what_variables_change_is_named(setting: str, config: dict[str, Any], names: list[str]) -> None:
-    bindings = {"PortBindings": {"80/tcp": [{"HostPort": "8080"}]}}
-    old = {"Config": {"Image": "web:latest", "Env": ["PATH=/bin"], **config}, "HostConfig": bindings}
-    project = loaded({"compose.yaml": web(setting)})
-    assert list(differing(project, "web", old, {"Config": {"Env": ["PATH=/bin"]}})) == names
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,90 @@
+"""Keeps the settings that Docker Compose gave the containers although the files do not have them. Pure.
+
+- Every release of Docker Compose adds the proxies of ``~/.docker/config.json`` to the variables of containers and
+  to the arguments of builds. Other copies of the project are on machines without that file.
+- Docker Compose 1 names a built image ``PROJECT_SERVICE``. Other services may use that name, and Docker Compose 1
+  looks for it when the project moves out.
+
+A value in the files always wins over a kept one.
+"""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.syntax.merge import Config
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, environment_of, is_of_compose_1
+from pyswarm.common.docker.image import with_tag
+
+_PROXY_NAMES = ("ALL_PROXY", "FTP_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+#: Docker's clients set each variable in both spellings.
+PROXY_VARIABLES = frozenset((*_PROXY_NAMES, *map(str.lower, _PROXY_NAMES)))
+
+
+class KeptSettings(msgspec.Struct, frozen=True):
+    """The settings, as the record of a move stores them."""
+
+    #: The proxy variables of each service that had a container.
+    proxies: dict[str, dict[str, str]] = {}
+    #: The proxy variables of builds, and of the services that had no container.
+    default_proxies: dict[str, str] = {}
+    #: The names of built images that differ from ``PROJECT-SERVICE``, by service.
+    images: dict[str, str] = {}
+
+
+def find_kept_settings(project: Project, containers: Sequence[ServiceContainer]) -> KeptSettings:
+    """Returns the settings that the containers have and the files lack."""
+    proxies = {}
+    default_proxies: dict[str, str] = {}
+    # The newest container tells best what the server's configuration says now.
+    for container in sorted(containers, key=lambda container: container.inspected["Created"]):
+        proxies[container.service] = _added_proxies(project, container)
+        default_proxies |= proxies[container.service]
+    images = {}
+    for key, service in project.all_services.items():
+        old_name = f"{project.name}_{key}".lower()
+        if not service.get("image") and _is_built_as(old_name, key, containers):
+            images[key] = old_name
+    return KeptSettings(proxies if default_proxies else {}, default_proxies, images)
+
+
+def _added_proxies(project: Project, container: ServiceContainer) -> dict[str, str]:
+    """Returns the container's proxy variables that come neither from the files nor from its image."""
+    in_files = project.all_services[container.service].get("environment", {})
+    in_image = environment_of(container.image.get("Config"))
+    added = {}
+    for name, value in environment_of(container.inspected["Config"]).items():
+        if name in PROXY_VARIABLES and name not in in_files and value != in_image.get(name):
+            added[name] = value
+    return added
+
+
+def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceContainer]) -> bool:
+    """Returns whether the server's Docker Compose gives the service's build the name with an underscore."""
+    own = [container for container in containers if container.service == service]
+    if any(with_tag(container.inspected["Config"]["Image"]) == with_tag(image_name) for container in own):
+        return True
+    return all(is_of_compose_1(container.listed) for container in own or containers) and bool(containers)
+
+
+def with_kept_settings(project: Project, settings: KeptSettings) -> Project:
+    """Returns the project as if its files had the settings."""
+
+    def completed(services: Mapping[str, Config]) -> dict[str, Config]:
+        return {key: _completed_service(key, service, settings) for key, service in services.items()}
+
+    model = {**project.model, "services": completed(project.model["services"])}
+    return project._replace(model=model, disabled=completed(project.disabled))
+
+
+def _completed_service(key: str, service: Config, settings: KeptSettings) -> Config:
+    completed = dict(service)
+    if key in settings.images and not service.get("image"):
+        completed["image"] = settings.images[key]
+    if proxies := settings.proxies.get(key, settings.default_proxies):
+        completed["environment"] = {**proxies, **service.get("environment", {})}
+    if settings.default_proxies and "build" in service:
+        arguments = {**settings.default_proxies, **service["build"].get("args", {})}
+        completed["build"] = {**service["build"], "args": arguments}
+    return completed

@@ -1,0 +1,86 @@
+"""Finds the DNS names that the containers of Docker Compose have and that the files do not give them. Pure.
+
+These are the container's own name (``shop-db-1``, or ``shop_db_1`` with Docker Compose 1), the short names that a
+link adds (``db-1``, ``db_1``), and aliases from ``docker network connect``. The services keep them as aliases.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
+from pyswarm.common.docker.object_names import check_alias
+from pyswarm.common.errors import InvalidArgument
+
+#: Names by the service that has them, and by the name of the network.
+Aliases = dict[str, dict[str, tuple[str, ...]]]
+
+
+def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Aliases:
+    """Returns the names that the services have to keep."""
+    aliases: Aliases = {}
+    for (service, network), names in sorted(_extra_names(project, containers).items()):
+        if valid_names := sorted(filter(_is_valid_alias, names)):
+            aliases.setdefault(service, {})[network] = tuple(valid_names)
+    return aliases
+
+
+def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iterator[tuple[str, str]]:
+    """Yields each service and name that cannot be kept: a name that is no valid alias, and the name under which
+    the service has a link to a container of another project."""
+    for (service, _), names in sorted(_extra_names(project, containers).items()):
+        for name in sorted(names):
+            if not _is_valid_alias(name):
+                yield service, name
+    own_names = {container.listed.name for container in containers}
+    for container in containers:
+        for endpoint in container.endpoints.values():
+            for target, alias in _links(endpoint):
+                if target not in own_names and alias != target:
+                    yield container.service, alias
+
+
+def _extra_names(project: Project, containers: Sequence[ServiceContainer]) -> dict[tuple[str, str], set[str]]:
+    """Returns the names that the files do not give, by service and network."""
+    services = {container.listed.name: container.service for container in containers}
+    names: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for container in containers:
+        # Engines before 26 list the container's short ID and its host name among the aliases.
+        of_engine = {container.listed.id[:12], container.inspected["Config"].get("Hostname")}
+        for network, endpoint in container.endpoints.items():
+            names[container.service, network] |= {container.listed.name, *(endpoint.get("Aliases") or ())}
+            names[container.service, network] -= of_engine - {container.listed.name}
+            for target, alias in _links(endpoint):
+                if target in services:
+                    names[services[target], network].add(alias)
+    return {place: found - _names_in_files(project, place[0]) for place, found in names.items()}
+
+
+def _names_in_files(project: Project, key: str) -> set[str]:
+    """Returns the names that the files give a service. They are not recorded, so that an edit can remove them."""
+    service = project.all_services[key]
+    names = {key, service.get("container_name", key)}
+    for settings in service.get("networks", {}).values():
+        names.update((settings or {}).get("aliases", ()))
+    for other in project.all_services.values():
+        for link in other.get("links", ()):
+            target, _, alias = link.partition(":")
+            if target == key:
+                names.add(alias)
+    return names
+
+
+def _links(endpoint: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields the name of the linked container and the alias, for each link on a network."""
+    for link in endpoint.get("Links") or ():
+        target, _, alias = link.partition(":")
+        yield target.lstrip("/"), (alias or target).rpartition("/")[2]
+
+
+def _is_valid_alias(name: str) -> bool:
+    try:
+        check_alias(name)
+    except InvalidArgument:
+        return False
+    return True

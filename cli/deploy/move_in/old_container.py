@@ -1,0 +1,70 @@
+"""A container of Docker Compose, and what can be read from its inspection. Pure."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from pyswarm.cli.deploy.move_in.mounts import MatchedMounts
+from pyswarm.common.docker.foreign import COMPOSE_NUMBER_LABEL, ForeignContainer
+from pyswarm.common.text import is_number
+
+_VERSION_LABEL = "com.docker.compose.version"
+
+
+class ServiceContainer(NamedTuple):
+    """A container of a service that the files define."""
+
+    listed: ForeignContainer
+    #: The container as its engine inspects it.
+    inspected: Mapping[str, Any]
+    #: The inspected image with which the service starts. It is empty for a service that is not started.
+    image: Mapping[str, Any]
+    mounts: MatchedMounts
+
+    @property
+    def service(self) -> str:
+        """The name of the service in the files."""
+        return self.listed.service
+
+    @property
+    def number(self) -> int:
+        """The container's number among the replicas of its service."""
+        label = self.listed.labels.get(COMPOSE_NUMBER_LABEL, "")
+        return int(label) if is_number(label) else 0
+
+    @property
+    def has_lost_image(self) -> bool:
+        """Whether the image that the container runs is gone, so that ``image`` is what has its name now."""
+        return bool(self.image.get("Id") != self.inspected["Image"])
+
+    @property
+    def endpoints(self) -> Mapping[str, Any]:
+        """The container's settings on each of its networks, by the name of the network."""
+        return self.inspected["NetworkSettings"].get("Networks") or {}
+
+
+def is_of_compose_1(container: ForeignContainer) -> bool:
+    """Returns whether the container was made by Docker Compose 1, which Debian 12 has."""
+    return container.labels.get(_VERSION_LABEL, "").startswith("1.")
+
+
+def compose_command(container: ForeignContainer) -> str:
+    """Returns the command of the Docker Compose that has made the container."""
+    return "docker-compose" if is_of_compose_1(container) else "docker compose"
+
+
+def environment_of(config: Mapping[str, Any] | None) -> dict[str, str]:
+    """Returns the variables that have a value in the ``Config`` of a container or an image."""
+    variables = {}
+    for text in (config or {}).get("Env") or ():
+        name, separator, value = text.partition("=")
+        if separator:
+            variables[name] = value
+    return variables
+
+
+def requested_ports(inspected: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yields the protocol and the host's port, or range of ports, of each binding that asks for a port."""
+    for target, bindings in (inspected["HostConfig"].get("PortBindings") or {}).items():
+        for binding in bindings or ():
+            if binding.get("HostPort"):
+                yield target.partition("/")[2], binding["HostPort"]

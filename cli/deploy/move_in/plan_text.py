@@ -1,0 +1,230 @@
+"""Writes the plan of a move, which the user confirms. Pure.
+
+Everything that the move stops, removes or changes has a line here. If a change can be avoided, avoid it and do not
+list it. ``tests/e2e/test_before_and_after.py`` fails for a difference that has no line.
+"""
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
+from pyswarm.cli.composefile.cluster.notices import Notices
+from pyswarm.cli.composefile.cluster.scheduling import replicas
+from pyswarm.cli.composefile.convert.names import service_name
+from pyswarm.cli.composefile.syntax.merge import Config
+from pyswarm.cli.deploy.move_in.guard import MAX_NAMED
+from pyswarm.cli.deploy.move_in.mounts import file_references, portable_of
+from pyswarm.cli.deploy.move_in.names import lost_names
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
+from pyswarm.cli.deploy.move_in.plan import MovePlan, leading_containers
+from pyswarm.cli.deploy.move_in.replacement import loses_mac_address, network_owner_id
+from pyswarm.cli.deploy.move_in.variables import edited_keys, variables_of_new_image
+from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.text import abridged
+from pyswarm.common.types.volume import is_anonymous
+from pyswarm.common.volumes.names import on_host
+
+Spec = Mapping[str, Any]
+
+KEPT_DATA_HEADING = "This data stays where it is, and receives no edits from other copies of the project:"
+
+
+def section(heading: str, lines: Iterable[str]) -> list[str]:
+    """Returns the heading and the indented lines, or nothing if there are no lines."""
+    indented = [f"  {line}" for line in lines]
+    return [heading, *indented] if indented else []
+
+
+def plan_lines(plan: MovePlan) -> Iterator[str]:
+    """Yields what becomes of the project's containers, data and ports."""
+    found, hostname = plan.found, plan.found.server.hostname
+    verb = "goes on moving" if found.is_resumed else "moves"
+    yield f"The project {plan.project.name} {verb} in from Docker Compose on {hostname}."
+    yield "These containers are stopped, and removed once the project is healthy:"
+    yield f"  {', '.join(container.name for container in found.move.containers)}"
+    if failing := [container.listed.name for container in found.containers if _is_failing(container)]:
+        yield f"These are not healthy now, and the move is undone unless they become so: {', '.join(failing)}"
+    yield from section(KEPT_DATA_HEADING, _kept_data(plan))
+    yield from section(
+        f"These become copies that only 'up' renews. A change on {hostname} no longer arrives, even by 'restart':",
+        _copies(plan),
+    )
+    ports = [f"{port.number or 'a free port'}/{port.protocol} ({port.service})" for port in plan.mesh_ports]
+    if ports:
+        yield f"These ports open on every host ({abridged([host.hostname for host in found.hosts], MAX_NAMED)}):"
+        yield f"  {', '.join(ports)}"
+
+
+def _is_failing(container: ServiceContainer) -> bool:
+    state = container.inspected["State"]
+    # The engine calls a stopped container unhealthy too.
+    is_unhealthy = state["Running"] and (state.get("Health") or {}).get("Status") == "unhealthy"
+    return bool(state.get("Restarting") or is_unhealthy)
+
+
+def _kept_data(plan: MovePlan) -> Iterator[str]:
+    found, hostname = plan.found, plan.found.server.hostname
+    for portable, path in sorted(found.move.paths.items()):
+        yield f"{on_host(hostname, path)}, as {portable}"
+    groups = plan.translation.storage.groups
+    written = {path for group in groups for path, is_written in group.paths.items() if is_written}
+    relative = {mount.server_path for container in found.containers for mount in container.mounts.relative}
+    for path in sorted(written - relative - set(found.move.paths.values())):
+        yield on_host(hostname, path)
+    names: set[str] = set()
+    for container in found.containers:
+        names.update(container.mounts.named.values(), container.mounts.anonymous.values())
+    for name in sorted(names):
+        yield f"volume {name[:12] if is_anonymous(name, {}) else name}"
+    for volume in plan.image_volumes:
+        yield f"volume {volume.name[:12]}, as {volume.target} of {volume.slot}"
+
+
+def _copies(plan: MovePlan) -> Iterator[str]:
+    """Yields a line for each path, secret and config that the services no longer see live."""
+    project, found = plan.project, plan.found
+    for portable, path in sorted(found.move.copied_paths.items()):
+        users = set()
+        for container in found.containers:
+            if any(mount.portable == portable for mount in container.mounts.relative):
+                users.add(container.service)
+        line = f"{portable} ({', '.join(sorted(users))})"
+        if not any(is_spread(project.all_services[user]) for user in users):
+            ref = on_host(found.server.hostname, path)
+            line += f": to keep {ref} live and backed up, add --keep-live {shlex.quote(portable)}"
+        yield line
+    for service in sorted(leading_containers(project, found)):
+        for target, kind, key in file_references(project, service):
+            if path := project.model.get(kind, {}).get(key, {}).get("file"):
+                source = portable_of(project, path) or path
+                noun = kind.removesuffix("s")
+                yield f"{source} ({service}): the {noun} at {target}, with the owner and mode of a {noun}"
+
+
+def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_commands: Iterable[str]) -> list[str]:
+    """Returns the other differences between the project under Docker Compose and in the swarm.
+
+    ``placed_specs`` are the services as they will be created, and ``lacking_commands`` are the commands of Docker
+    Compose that ``pyswarm compose`` does not have.
+    """
+    project, notices = plan.project, Notices()
+    specs = {spec["Name"]: spec for spec in placed_specs}
+    leading = leading_containers(project, plan.found)
+    for key, service in project.model["services"].items():
+        containers = [container for container in plan.found.containers if container.service == key]
+        spec = specs[service_name(project.name, key)]
+        texts = [*_replica_changes(key, service, spec, containers), *_host_changes(plan, key, spec)]
+        if key in leading:
+            texts += [*_image_changes(plan, leading[key]), *_container_changes(plan, leading[key])]
+        for container in containers:
+            texts += _port_changes(container, spec)
+        for text in texts:
+            notices.add(text, key)
+    for key, name in lost_names(project, plan.found.containers):
+        notices.add(f"the name {name} no longer resolves", key)
+    for name in _replaced_on_failure(plan):
+        notices.add(
+            "is created again if the move fails, as this engine cannot restore a mac_address otherwise. "
+            "Its logs and the files outside its mounts are then lost",
+            name,
+        )
+    return [*plan.translation.notices, *notices.lines(), *_changes_of_every_project(lacking_commands)]
+
+
+def _changes_of_every_project(lacking_commands: Iterable[str]) -> Iterator[str]:
+    yield "Containers get new names, IDs, labels and addresses. The old names still resolve, to a virtual IP."
+    yield "Scripts with 'docker exec NAME' or 'docker compose' need 'pyswarm compose' instead."
+    yield f"'pyswarm compose' names a substitute for these commands: {', '.join(lacking_commands)}."
+    yield "The containers' logs, and the files outside their mounts, are lost."
+
+
+def _replica_changes(
+    key: str, service: Config, spec: Spec, containers: Sequence[ServiceContainer]
+) -> Iterator[str]:
+    running = sum(container.listed.is_running for container in containers)
+    mode = spec.get("Mode", {})
+    if "Global" in mode:
+        yield "runs on every host"
+    elif "Replicated" not in mode:
+        yield "is a job, and runs again now or by its schedule"
+    elif not running and replicas(service):
+        yield "does not run now, and is started"
+    elif running != replicas(service):
+        yield (
+            f"has {running} running containers, and gets the files' number of {replicas(service)}; "
+            f"to keep them, add --scale {key}={running}"
+        )
+
+
+def _host_changes(plan: MovePlan, key: str, spec: Spec) -> Iterator[str]:
+    """Yields what changes for a service that nothing holds to the server."""
+    if spec["Name"] in plan.services_with_data or HOST_LABEL in spec["Labels"] or len(plan.found.hosts) == 1:
+        return
+    yield f"has no data on {plan.found.server.hostname}, and may run on another host"
+    for mount in plan.translation.storage.host_paths:
+        if mount.service == key:
+            yield f"sees the {mount.path} of the host on which it runs"
+
+
+def _image_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[str]:
+    key = container.service
+    image, pin = plan.project.image_of(key), plan.pins[service_name(plan.project.name, key)]
+    if container.has_lost_image:
+        text = f"the image that it runs was replaced on the server, so it starts with what {image} is now"
+        if variables := variables_of_new_image(plan.project, container):
+            text += f", which has other variables ({', '.join(variables)})"
+        yield text
+    if plan.project.source.get("services", key, "build") is not None:
+        yield "keeps its image until the next 'up', which builds it from that copy's sources, even without --build"
+    elif pin.is_new:
+        yield f"keeps its image until the next 'up', which takes the newest {image}"
+
+
+def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[str]:
+    project, key = plan.project, container.service
+    service = project.model["services"][key]
+    # An edited image waits for the next ``up``, which ``_image_changes`` says.
+    if edited := [edited_key for edited_key in edited_keys(project, container) if edited_key != "image"]:
+        yield f"gets the {' and '.join(edited)} of the files, which its container does not have"
+    if proxies := plan.found.move.settings.proxies.get(key):
+        yield f"keeps the proxy variables {', '.join(sorted(proxies))}, until the files set other values"
+    if container.inspected["State"].get("Health"):
+        yield "gets connections only while it is healthy, and is replaced when it turns unhealthy"
+    if networks := service.get("networks"):
+        in_files = {project.model["networks"][network]["name"] for network in networks}
+        for name in sorted(container.endpoints.keys() - in_files):
+            yield f"leaves the network {name}, which the files do not give it"
+    for target in sorted({*container.mounts.anonymous, *container.mounts.of_image}):
+        yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
+
+
+def _port_changes(container: ServiceContainer, spec: Spec) -> Iterator[str]:
+    """Yields a text for each address and port at which the container answers now, and its service will not."""
+    published = {
+        (port.get("Protocol", "tcp"), port.get("PublishedPort", 0)): port
+        for port in spec.get("EndpointSpec", {}).get("Ports", ())
+    }
+    for target, bindings in (container.inspected["NetworkSettings"].get("Ports") or {}).items():
+        for binding in bindings or ():
+            protocol, number = target.partition("/")[2], int(binding["HostPort"])
+            port = published.get((protocol, number))
+            if port is None:
+                yield f"no longer has the port {number}/{protocol}; 'pyswarm compose port' shows its new one"
+            elif binding["HostIp"] == "::" and port.get("PublishMode", "ingress") == "ingress":
+                yield "its ports no longer answer clients that connect over IPv6"
+
+
+def _replaced_on_failure(plan: MovePlan) -> list[str]:
+    """Returns the names of the containers that the way back would have to create again."""
+    found = plan.found
+    bridges = {bridge["Name"] for bridge in found.move.bridges}
+    replaced = {
+        container.id: container.name
+        for container in found.move.containers
+        if loses_mac_address(container, bridges, found.engine_api)
+    }
+    for container in found.containers:
+        if network_owner_id(container.inspected) in replaced:
+            replaced[container.listed.id] = container.listed.name
+    return list(replaced.values())

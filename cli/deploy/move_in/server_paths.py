@@ -1,0 +1,174 @@
+"""Decides which relative paths, such as ``./data``, stay the server's paths, and which become copies.
+
+1. A path that a service writes to stays the server's path, and so does every path inside or around it.
+2. A path that is only read becomes a copy, which each ``up`` sends. Its services can then run on any host, and a
+   rollback brings back the earlier files.
+3. A path that is only read stays the server's path if ``--keep-live`` names it, if this copy of the project has
+   other files there, or if it is too large to send. Such a live path is backed up like a written one.
+
+``--keep-live`` also turns a copy into a live path after the move.
+"""
+
+import os
+import posixpath
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.composefile.cluster.mounts.declared import Declared
+from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
+from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.deploy.move_in.files import container_files, local_files
+from pyswarm.cli.deploy.move_in.mounts import RelativeMount, client_paths, declared_by, portable_of
+from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command
+from pyswarm.cli.deploy.move_in.record import Move
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.docker.foreign import ForeignHost
+from pyswarm.common.text import abridged
+from pyswarm.common.volumes.names import on_host
+
+UPGRADE_NEEDED = "--move-in needs pyswarm 0.5 on the managers and the project's host: run 'pyswarm swarm upgrade'"
+_MAX_SUGGESTED = 10
+
+
+class ServerPaths(NamedTuple):
+    """The decision. ``kept`` and ``copied`` are the server's paths, by their spelling such as ``./data``. ``live``
+    are those of the kept paths that are only read."""
+
+    kept: dict[str, str]
+    copied: dict[str, str]
+    live: set[str]
+
+
+def choose_paths(
+    client: Client,
+    project: Project,
+    server: ForeignHost,
+    containers: Sequence[ServiceContainer],
+    *,
+    directory: str,
+    must_stay: Collection[str],
+) -> ServerPaths:
+    """Applies the rules to the containers' mounts. ``directory`` is the project's on the server, and ``must_stay``
+    are the spellings of paths that are not to be copied. Raises CliError."""
+    mounts = [mount for container in containers for mount in container.mounts.relative]
+    _require_one_source(mounts, server)
+    staying = {mount.local_path: mount for mount in mounts if not mount.can_be_sent or mount.portable in must_stay}
+    copied = {}
+    for mount in sorted(mounts, key=lambda mount: mount.local_path):
+        if any(is_within(mount.local_path, path) for path in staying):
+            continue
+        contains_staying_path = any(is_below(path, mount.local_path) for path in staying)
+        if not contains_staying_path and _has_same_files(client, server, mount):
+            copied[mount.portable] = mount.server_path
+        else:
+            staying[mount.local_path] = mount
+    kept = _paths_without_container(client, project, server, containers, directory)
+    kept |= {mount.portable: mount.server_path for mount in staying.values()}
+    written = {portable for _, mount, portable in _relative_mounts(project) if mount.is_writable}
+    return ServerPaths(kept, copied, {path for portable, path in kept.items() if portable not in written})
+
+
+def _require_one_source(mounts: Sequence[RelativeMount], server: ForeignHost) -> None:
+    sources: dict[str, str] = {}
+    for mount in mounts:
+        if sources.setdefault(mount.portable, mount.server_path) != mount.server_path:
+            raise CliError(
+                f"{mount.portable} is both {sources[mount.portable]} and {mount.server_path} on "
+                f"{server.hostname}: run '{compose_command(mount.container)} up -d' in the right directory there "
+                "first"
+            )
+
+
+def _has_same_files(client: Client, server: ForeignHost, mount: RelativeMount) -> bool:
+    """Returns whether this copy of the project has the files that the container sees, and can send them."""
+    files = local_files(mount.local_path)
+    return files is not None and files == container_files(client, server.id, mount.container.id, mount.target)
+
+
+def _paths_without_container(
+    client: Client, project: Project, server: ForeignHost, containers: Sequence[ServiceContainer], directory: str
+) -> dict[str, str]:
+    """Returns the server's written paths of services that have no container, such as those of another profile."""
+    with_container = {container.service for container in containers}
+    paths = {}
+    for service, mount, portable in _relative_mounts(project):
+        if service not in with_container and mount.is_writable and directory and portable.startswith("."):
+            paths[portable] = posixpath.normpath(posixpath.join(directory, portable))
+    _, states = _ask_server(client, server.id, list(paths.values()))
+    return {portable: path for portable, path in paths.items() if states[path] == "data"}
+
+
+def _ask_server(client: Client, node_id: str, paths: list[str]) -> tuple[str, dict[str, str]]:
+    """Returns the server's name, and ``data``, ``empty`` or ``missing`` for each of its paths. Raises CliError
+    unless the server can keep paths and run tasks."""
+    nodes: list[Mapping[str, Any]] = client.post("/pyswarm/stacks/hosts", {"Paths": paths})
+    node = next((node for node in nodes if node["ID"] == node_id), None)
+    if node is None:
+        raise CliError("the project's server has left the swarm: copy the path to a host, and write it absolute")
+    hostname = node.get("Hostname") or node_id
+    if node.get("Error"):
+        raise CliError(f"{hostname} does not answer: {node['Error']}")
+    if not node.get("KeepsPaths"):
+        raise CliError(UPGRADE_NEEDED)
+    if node.get("State"):
+        raise CliError(f"{hostname} takes no tasks, as it is {node['State']}: see 'pyswarm node ls'")
+    return hostname, dict(zip(paths, node.get("Paths", ()), strict=True))
+
+
+def _relative_mounts(project: Project) -> Iterator[tuple[str, Declared, str]]:
+    """Yields the service, the mount and the spelling of its source, for each mount of a relative path."""
+    for service in project.all_services:
+        for mount in declared_by(project, service):
+            if mount.mount["type"] == "bind" and (portable := portable_of(project, mount.mount["source"])):
+                yield service, mount, portable
+
+
+def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
+    """Returns the spelling, such as ``./certs``, of each path that ``--keep-live`` names. A relative argument is
+    relative to the project's directory, as in the files. Raises CliError for a path that cannot be live."""
+    paths = client_paths(project)
+    mounts = list(_relative_mounts(project))
+    by_local_path = {os.path.normpath(mount.mount["source"]): portable for _, mount, portable in mounts}
+    spellings = []
+    for argument in arguments:
+        spelling = by_local_path.get(paths.absolute(argument))
+        if spelling is None:
+            read_only = sorted({portable for _, mount, portable in mounts if not mount.is_writable})
+            choice = f": choose from {abridged(read_only, _MAX_SUGGESTED)}" if read_only else ""
+            raise CliError(f"--keep-live {argument}: no service mounts such a relative path{choice}")
+        for service, _, portable in mounts:
+            if portable == spelling and is_spread(project.all_services[service]):
+                raise CliError(f"--keep-live {argument}: {service} mounts it, and runs on several hosts")
+        spellings.append(spelling)
+    return spellings
+
+
+def with_live_paths(client: Client, move: Move, spellings: Sequence[str]) -> tuple[Move, list[str]]:
+    """Returns the record in which these copies are the server's live paths, and a line for the plan about each
+    path that changes. Raises CliError unless the server has the paths."""
+    added = {}
+    for spelling in spellings:
+        if any(is_within(spelling, kept) for kept in move.paths):
+            continue
+        added[spelling] = move.moved_in.server_path(spelling)
+        if not added[spelling]:
+            raise CliError(f"--keep-live {spelling}: the move has not recorded where that is on the server")
+    if not added:
+        return move, []
+    hostname, states = _ask_server(client, move.node_id, list(added.values()))
+    for spelling, path in added.items():
+        if states[path] == "missing":
+            raise CliError(
+                f"--keep-live {spelling}: {on_host(hostname, path)} does not exist: copy it there first"
+            )
+    changed = replace(
+        move,
+        paths={**move.paths, **added},
+        live_paths=tuple(sorted({*move.live_paths, *added.values()})),
+        copied_paths={spelling: path for spelling, path in move.copied_paths.items() if spelling not in added},
+    )
+    return changed, [f"{on_host(hostname, path)}, as {spelling}" for spelling, path in added.items()]
