@@ -6,7 +6,7 @@ export PATH := $(CURDIR)/.lab/bin:$(PATH)
 # modules again: half of what a start takes.
 unexport PYTHONDONTWRITEBYTECODE
 COMPONENTS := cli gateway manager agent overlay daemon proto common
-.PHONY: demo demo-down test test-e2e test-long test-long-status test-quick test-explore test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
+.PHONY: demo demo-down test test-e2e test-long test-long-status test-quick test-explore test-project test-systemd test-ssh test-vm test-failover test-names test-upgrade fuzz sim mutants chaos soak check bench bench-compose bench-growth bench-https bench-monitoring bench-move-in bench-network bench-scheduler bench-services bench-store bench-volumes proto docs setup venv constraints format
 
 setup:
 	@deploy/setup.sh
@@ -66,6 +66,10 @@ test-failover: setup
 # make test-names [ENGINES="own 28"]: the same DNS queries in Docker Swarm and in pyswarm.
 test-names: setup
 	@$(PY) tests/discovery/run.py $(ENGINES)
+
+# make test-project DIR=PATH [OPTIONS=--compose-1]: what any Compose project observes before and after moving in.
+test-project: setup
+	@$(PY) tests/before_after/run.py $(OPTIONS) $(DIR)
 
 # make test-upgrade [FROM=0.2]: hosts of each earlier release are upgraded one after the other, under load.
 test-upgrade: setup

@@ -20,7 +20,7 @@ sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy")]
 
 from support import debian_image, postgres  # noqa: E402 - the directories above are not packages
 from support.cluster import Cluster  # noqa: E402
-from support.compose_server import SERVER, ComposeServer  # noqa: E402
+from support.compose_server import SERVER, ComposeServer, files_of  # noqa: E402
 from support.env import wait_until  # noqa: E402
 
 SIZE_MIB, REPEAT = int(os.environ.get("SIZE_MIB", "1024")), int(os.environ.get("REPEAT", "3"))
@@ -103,7 +103,8 @@ def in_database(
 def measure(cluster: Cluster, number: int, directory: Path) -> tuple[float, float]:
     """The downtimes of Docker Compose's restart and of the move, for a new project."""
     name, port, scale = f"pg{number}", 15432 + number, max(1, SIZE_MIB // _SCALE_MIB)
-    server, old = ComposeServer(cluster, project(name, port), directory / name), f"{name}-db-1"
+    server, old = ComposeServer(cluster, name, directory / name), f"{name}-db-1"
+    server.write(files_of(project(name, port)))
     server.docker_compose("up", "-d", "--pull", "never")
     wait_until(lambda: not in_database(cluster, old, "pg_isready", check=False).returncode, 120, "it is ready")
     in_database(cluster, old, f"pgbench --initialize --quiet --scale={scale}; psql -c checkpoint; sync")

@@ -48,6 +48,23 @@ ENGINE = Program("engine", "dockerd", ("docker.io", "containerd"), {"26": "trixi
 ETCD = Program("etcd", "etcd", ("etcd-server",), {"3.5": "trixie"})
 #: The stock client, which the tests use.
 CLIENT = Program("client", "docker", ("docker-cli",), {"28": "sid"})
+#: Debian 12's Docker Compose, with the Python packages that it imports. The system's Python runs it.
+COMPOSE = Program(
+    "compose",
+    "docker-compose",
+    (
+        "docker-compose",
+        *(
+            f"python3-{name}"
+            for name in (
+                "attr", "certifi", "chardet", "charset-normalizer", "distro", "distutils", "docker", "dockerpty",
+                "docopt", "dotenv", "idna", "jsonschema", "packaging", "pyrsistent", "requests", "six",
+                "texttable", "urllib3", "websocket", "yaml",
+            )
+        ),
+    ),
+    {"1": "bookworm"},
+)  # fmt: skip
 #: With all its libraries but those that every Debian has.
 HAPROXY = Program(
     "haproxy",

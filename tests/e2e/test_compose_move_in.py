@@ -9,10 +9,12 @@ from typing import Any
 import pytest
 from support import killed_client
 from support.cluster import Cluster
-from support.compose_server import SERVER, ComposeServer, compose_server, project
+from support.compose_server import PLACES, SERVER, ComposeServer, compose_server, files_of, project
 from support.env import wait_until
 from support.image_registry import ADDRESS, PASSWORD, USER, client_folder, image_registries
 from support.volume_commands import pyswarm
+
+from pyswarm.common.docker.secret_archives import MAX_BYTES
 
 pytestmark = pytest.mark.e2e
 
@@ -212,6 +214,63 @@ def test_services_keep_images_whose_tags_have_moved(cluster: Cluster, tmp_path: 
                 assert "tags_pulled" not in server.succeeds("diff")
         finally:
             pyswarm(cluster, "logout", ADDRESS)
+
+
+@pytest.mark.long
+def test_a_copy_that_grows_too_large_becomes_the_servers_live_path(cluster: Cluster, tmp_path: Path) -> None:
+    with compose_server(cluster, project("grown", 18479), tmp_path) as server:
+        assert "--keep-live ./site" in server.succeeds(*MOVE_IN)
+        for directory in (tmp_path, server.directory):
+            (directory / "site" / "film").write_bytes(bytes(MAX_BYTES + 1))
+        up = ("up", "--no-build", "--pull", "never")
+        assert "run 'up' with --keep-live ./site" in server.compose(*up).stdout
+        assert "nothing was changed" in server.compose(*up, "--keep-live", "./site", answer="n").stdout
+
+        said = server.succeeds("up", "--pull", "never", "--keep-live", "./site", "--yes")
+
+        assert f"{SERVER}:/srv/grown/site, as ./site" in said
+        (server.directory / "site" / "index.html").write_text("renewed\n")
+        assert server.succeeds("exec", "-T", "web", "cat", "/site/index.html") == "renewed\n"
+        volumes = {volume["Name"]: volume["Pyswarm"] for volume in cluster.get("/pyswarm/volumes")["Volumes"]}
+        assert volumes["/srv/grown/site"]["LastBackupAt"]
+        assert "grown_web" not in server.succeeds("diff", *up[1:])
+        server.succeeds("config", "-q")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [1, 5])
+def test_commands_have_their_effect_after_the_move(cluster: Cluster, tmp_path: Path, release: int) -> None:
+    name = f"commands{release}"
+    model = project(name, 18460 + release)
+    del model["name"]  # Docker Compose 1 does not know this key.
+    with ComposeServer(cluster, name, tmp_path / name, uses_compose_1=release == 1) as server:
+        server.write(files_of(model))
+        server.docker_up()
+        server.docker_compose("exec", "-T", "db", "sh", "-c", "; ".join(f"echo mark > {at}/mark" for at in PLACES))
+        old = server.old_containers()["db"]
+        server.succeeds(*MOVE_IN)
+
+        def rows() -> int:
+            return server.rows(SERVER, cluster.wait_running(f"{name}_db", 1)[0].container)
+
+        assert server.succeeds("port", "web", "80").strip().endswith(f":{18460 + release}")
+        ping = f"ping -c1 {old['Name'].lstrip('/')} && cat /named/mark && ls /anonymous"
+        job = server.compose("run", "--no-build", "--interactive=false", "-T", "db", "sh", "-c", ping)
+        assert job.returncode == 0, job.stdout
+        assert "mark" in job.stdout.split()
+        assert "log" not in job.stdout.split()
+        for commands in (["restart"], ["stop", "start"]):
+            written = rows()
+            for command in commands:
+                server.succeeds(command)
+            assert rows() >= written
+
+        (server.copy / "image" / "Dockerfile").write_text("FROM busybox\nVOLUME /image\nENV RELEASE=2\n")
+        server.succeeds("build")
+        assert "Building" not in server.succeeds("up", "--pull", "never")
+        assert server.succeeds("exec", "-T", "db", "sh", "-c", "echo $RELEASE") == "2\n"
+        assert old["Config"]["Image"] in server.succeeds("images", "db")
+        assert rows()
 
 
 @pytest.mark.long

@@ -3,10 +3,12 @@
 import json
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
+
+from lab import programs
 
 from support import conda_forge
 from support.cluster import Cluster
@@ -44,34 +46,78 @@ def project(name: str, port: int) -> dict[str, Any]:
     return {"name": name, "services": {"db": db, "web": web}, "volumes": {"data": {}}}
 
 
-class ComposeServer:
-    """``copy`` is the directory in which pyswarm's commands are typed, on h1."""
+def files_of(model: dict[str, Any]) -> dict[str, str]:
+    """Returns the Compose file for a model, and the other files that ``project`` needs, by their names."""
+    return {
+        "compose.yaml": json.dumps(model),
+        ".env": "PASSWORD=hunter2\n",
+        "site/index.html": "hello\n",
+        "image/Dockerfile": "FROM busybox\nVOLUME /image\n",
+    }
 
-    def __init__(self, cluster: Cluster, model: dict[str, Any], copy: Path) -> None:
-        self.cluster, self.lab, self.name, self.copy = cluster, cluster.lab, model["name"], copy
-        self.directory = self.lab.srv(SERVER) / self.name
-        files = {
-            "compose.yaml": json.dumps(model),
-            ".env": "PASSWORD=hunter2\n",
-            "site/index.html": "hello\n",
-            "image/Dockerfile": "FROM busybox\nVOLUME /image\n",
-        }
+
+def _debian_compose() -> tuple[str, ...]:
+    """Returns the command of Debian 12's Docker Compose 1.29, which is unpacked and not installed."""
+    (root,) = programs.chosen(programs.COMPOSE, "1")
+    modules = f"PYTHONPATH={root}/usr/lib/python3/dist-packages"
+    return ("env", modules, "/usr/bin/python3", f"{root}/usr/bin/docker-compose")
+
+
+class ComposeServer:
+    """A project's directory on the server, and the ``copy`` of it in which pyswarm's commands are typed, on h1.
+
+    As a context manager, it removes everything of the project afterwards.
+    """
+
+    def __init__(self, cluster: Cluster, name: str, copy: Path, *, uses_compose_1: bool = False) -> None:
+        self.cluster, self.lab, self.name, self.copy = cluster, cluster.lab, name, copy
+        self.directory = self.lab.srv(SERVER) / name
+        self.uses_compose_1 = uses_compose_1
+        #: Further variables for Docker Compose, as ``NAME=VALUE``.
+        self.variables: list[str] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.compose("down", "-v")
+        self.docker_compose("down", "-v", "-t", "0", check=False)
+        for volume in self.cluster.get("/pyswarm/volumes")["Volumes"]:
+            if volume["Name"].startswith(f"/srv/{self.name}"):
+                ref = f"{volume['Pyswarm']['Hostname']}:{volume['Name']}"
+                self.lab.sh("h1", "pyswarm", "volume", "rm", "--force", ref, check=False)
+        for config in self.cluster.get("/configs"):
+            if config["Spec"]["Name"].startswith(f"{self.name}_"):
+                self.cluster.request("DELETE", f"/configs/{config['ID']}")
+        for directory in (self.directory, self.directory.with_name(f"{self.name}-path")):
+            shutil.rmtree(directory, ignore_errors=True)
+
+    def write(self, files: Mapping[str, str]) -> None:
+        """Writes files into the project's directory on the server, and into the copy."""
         for name, text in files.items():
-            for path in (self.directory / name, copy / name):
+            for path in (self.directory / name, self.copy / name):
                 path.parent.mkdir(parents=True, exist_ok=True)
                 path.write_text(text)
 
     def docker_compose(self, *argv: str, check: bool = True) -> str:
         """Runs Docker Compose on the server. It builds without buildx, which the machine may lack."""
         variables = ("DOCKER_BUILDKIT=0", f"DOCKER_HOST=unix://{self.lab.engine(SERVER)}")
-        program = ("env", "-C", f"/srv/{self.name}", *variables, str(conda_forge.program("docker-compose")))
-        return self.lab.sh(SERVER, *program, *argv, check=check, timeout_s=_TIMEOUT_S).stdout
+        program = _debian_compose() if self.uses_compose_1 else (str(conda_forge.program("docker-compose")),)
+        command = ("env", "-C", f"/srv/{self.name}", *variables, *self.variables, *program, *argv)
+        return self.lab.sh(SERVER, *command, check=check, timeout_s=_TIMEOUT_S).stdout
 
-    def compose(self, *argv: str, client: tuple[str, ...] = ("pyswarm",)) -> subprocess.CompletedProcess[str]:
-        """Runs ``pyswarm compose`` in the copy. All output is in ``stdout``."""
-        done = self.lab.sh(
-            "h1", "env", "-C", str(self.copy), *client, "compose", *argv, check=False, timeout_s=_TIMEOUT_S
-        )
+    def docker_up(self, *options: str) -> None:
+        """Starts the project with Docker Compose, from the images that the server has."""
+        self.docker_compose("up", "-d", *(() if self.uses_compose_1 else ("--pull", "never")), *options)
+
+    def compose(
+        self, *argv: str, client: tuple[str, ...] = ("pyswarm",), answer: str = ""
+    ) -> subprocess.CompletedProcess[str]:
+        """Runs ``pyswarm compose`` in the copy, and gives it the ``answer`` to a question. All output is in
+        ``stdout``."""
+        answering = ("sh", "-c", 'echo "$0" | "$@"', answer) if answer else ()
+        command = ("env", "-C", str(self.copy), *answering, *client, "compose", *argv)
+        done = self.lab.sh("h1", *command, check=False, timeout_s=_TIMEOUT_S)
         done.stdout += done.stderr
         return done
 
@@ -101,20 +147,8 @@ class ComposeServer:
 @contextmanager
 def compose_server(cluster: Cluster, model: dict[str, Any], copy: Path) -> Iterator[ComposeServer]:
     """Yields once the project runs and has marked its data. Afterwards, nothing of it is left."""
-    server, name = ComposeServer(cluster, model, copy), model["name"]
-    try:
-        server.docker_compose("up", "-d", "--pull", "never")
+    with ComposeServer(cluster, model["name"], copy) as server:
+        server.write(files_of(model))
+        server.docker_up()
         server.docker_compose("exec", "-T", "db", "sh", "-c", "; ".join(f"echo mark > {at}/mark" for at in PLACES))
         yield server
-    finally:
-        server.compose("down", "-v")
-        server.docker_compose("down", "-v", "-t", "0", check=False)
-        for volume in cluster.get("/pyswarm/volumes")["Volumes"]:
-            if volume["Name"].startswith(f"/srv/{name}"):
-                ref = f"{volume['Pyswarm']['Hostname']}:{volume['Name']}"
-                cluster.lab.sh("h1", "pyswarm", "volume", "rm", "--force", ref, check=False)
-        for config in cluster.get("/configs"):
-            if config["Spec"]["Name"].startswith(f"{name}_"):
-                cluster.request("DELETE", f"/configs/{config['ID']}")
-        for directory in (server.directory, server.directory.with_name(f"{name}-path")):
-            shutil.rmtree(directory, ignore_errors=True)
