@@ -167,7 +167,7 @@ class SharedBridges:
         """Connects a container to an overlay network. Only the gateway of the container's host can do that, so
         from elsewhere this prints the command. A fixed address was in the bridge's subnet, and is dropped."""
         aliases, reason = sorted(set(settings.get("Aliases") or ())), ""
-        inspected = self._inspect(container_id)
+        inspected = self._engine.inspect_container(container_id)
         connected, labels = inspected["NetworkSettings"]["Networks"] or {}, inspected["Config"]["Labels"] or {}
         needs_egress = connected.keys() <= {network} and not (self._overlay(network) or {}).get("Internal")
         if needs_egress and is_routed(labels) and NETWORK_LABEL not in traefik_labels(labels):
@@ -193,13 +193,10 @@ class SharedBridges:
     def _stopped_neighbours(self) -> Iterator[tuple[ForeignContainer, str, Mapping[str, Any]]]:
         """Yields each stopped container of others on the move's bridges, with the bridge and its settings."""
         for container in _neighbours(self._server, self._project, self._bridges):
-            inspected = self._inspect(container.id)
+            inspected = self._engine.inspect_container(container.id)
             if not inspected["State"]["Running"]:
                 for network in sorted(inspected["NetworkSettings"]["Networks"].keys() & self._bridges):
                     yield container, network, endpoint_config(inspected, network)
-
-    def _inspect(self, container_id: str) -> Any:
-        return self._engine.get(f"/containers/{container_id}/json")
 
     def _disconnect(self, container_id: str, network: str) -> None:
         body = {"Container": container_id, "Force": True}

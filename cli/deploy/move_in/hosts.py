@@ -32,6 +32,18 @@ class NodeEngine:
         """Sends a ``GET`` request."""
         return self._client.request("GET", self.prefix + path, query, newest_api=self._newest_api)
 
+    def inspect_container(self, container_id: str) -> Any:
+        """Returns a container with all its settings as they were given.
+
+        Older versions of the API add the container's ID to its aliases. But only they show a configured MAC
+        address, as ``Config.MacAddress``.
+        """
+        path = f"{self.prefix}/containers/{container_id}/json"
+        inspected = self._client.request("GET", path, newest_api=True)
+        if mac_address := self._client.get(path)["Config"].get("MacAddress"):
+            inspected["Config"]["MacAddress"] = mac_address
+        return inspected
+
     def stream(self, endpoint: str, **query: str) -> Reply:
         """Sends a ``GET`` request whose answer is no JSON."""
         return self._client.stream(self.prefix + endpoint, query)

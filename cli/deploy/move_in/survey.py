@@ -78,7 +78,7 @@ def find_project(client: Client, project: Project, live_spellings: Sequence[str]
             f"{server.hostname}, run 'pyswarm compose -p {project.name} down' first"
         )
     engine = NodeEngine(client, server.id)
-    inspected = {container.id: engine.get(f"/containers/{container.id}/json") for container in by_host[server.id]}
+    inspected = {container.id: engine.inspect_container(container.id) for container in by_host[server.id]}
     containers = [
         _service_container(engine, project, server, container, inspected[container.id])
         for container in _of_defined_services(project, server, by_host[server.id])
