@@ -1,19 +1,23 @@
 """A project moves in from, or returns to, a server with engine 28 and containerd's image store."""
 
 import json
+import signal
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from support import killed_client
 from support.cluster import Cluster
-from support.compose_server import SERVER, compose_server, project
+from support.compose_server import SERVER, ComposeServer, compose_server, project
 from support.env import require_binary, require_root
 from support.lab import UP_LIMIT_S, Lab
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MOVE_IN = ("up", "--move-in", "--yes", "--no-build", "--pull", "never")
+KILLED = (-signal.SIGKILL, 128 + signal.SIGKILL)
 MAC_ADDRESSES = {"front": "02:42:ac:11:65:43", "back": "02:42:ac:11:65:44"}
 
 
@@ -69,8 +73,23 @@ def settings_of(inspected: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def test_a_failed_move_restores_every_setting(swarm: Cluster, tmp_path: Path) -> None:
-    model = project("restored", 18472)
+def interrupt_the_way_back(server: ComposeServer, journal: Path) -> None:
+    """Kills the move when it begins to replace a container, and then kills ``down`` after each of its steps."""
+    journal.touch()
+    client = ("env", "KILL_FROM=/rename", sys.executable, killed_client.__file__, str(journal))
+    assert server.compose(*MOVE_IN, client=client).returncode in KILLED
+    assert "'down' has to finish it first" in server.compose(*MOVE_IN).stdout
+    while (done := server.compose("down", client=client)).returncode in KILLED:
+        assert (
+            len(server.lab.docker(SERVER, "ps", "-q", f"--filter=volume={server.name}_data").stdout.split()) <= 1
+        )
+    assert done.returncode == 0, done.stdout
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_failed_move_restores_every_setting(swarm: Cluster, tmp_path: Path, is_interrupted: bool) -> None:
+    project_name = "interrupted" if is_interrupted else "restored"
+    model = project(project_name, 18472)
     services = model["services"]
     model["networks"] = {"front": {"ipam": {"config": [{"subnet": "172.30.73.0/24"}]}}, "back": {}}
     services["db"]["networks"] = {name: {"mac_address": address} for name, address in MAC_ADDRESSES.items()}
@@ -82,19 +101,22 @@ def test_a_failed_move_restores_every_setting(swarm: Cluster, tmp_path: Path) ->
     idle = {"image": "busybox", "init": True, "command": "sleep 9999"}
     services["sidecar"] = {**idle, "network_mode": "service:db"}
     services["paused"] = {**idle, "networks": ["back"]}
-    with compose_server(swarm, model, tmp_path) as server:
+    with compose_server(swarm, model, tmp_path / "copy") as server:
         server.docker_compose("exec", "-T", "web", "touch", "/tmp/well")
         server.docker_compose("pause", "paused")
         old = server.old_containers()
         rows = server.rows(SERVER, old["db"]["Id"])
-        networks = [f"restored_{name}" for name in model["networks"]]
+        networks = [f"{project_name}_{name}" for name in model["networks"]]
         form = "--format={{json .IPAM}} {{json .Labels}} {{json .Options}} {{.Internal}}"
         old_networks = server.lab.docker(SERVER, "network", "inspect", form, *networks).stdout
 
-        said = server.compose(*MOVE_IN).stdout
+        if is_interrupted:
+            interrupt_the_way_back(server, tmp_path / "journal")
+        else:
+            said = server.compose(*MOVE_IN).stdout
+            assert "restored-db-1, restored-sidecar-1: is created again if the move fails" in said
+            assert "runs with Docker Compose on h2 as before" in said, said
 
-        assert "restored-db-1, restored-sidecar-1: is created again if the move fails" in said
-        assert "runs with Docker Compose on h2 as before" in said, said
         now = server.old_containers()
         assert len(server.docker_compose("ps", "--all", "--quiet").split()) == len(old)
         for service in old:

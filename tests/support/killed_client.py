@@ -1,6 +1,8 @@
 """The command ``pyswarm``, killed after the first change that it has not made in an earlier run.
 
 python killed_client.py JOURNAL ARGUMENT...
+
+With $KILL_FROM, it is not killed before a change has that text in its path.
 """
 
 import os
@@ -33,6 +35,8 @@ def kill_after_new_changes(journal: Path) -> None:
             change = f"{method} {'/'.join(words)} {body.get('Name', '') if isinstance(body, dict) else ''}"
             if change not in journal.read_text().splitlines():
                 journal.write_text(f"{journal.read_text()}{change}\n")
+                if os.environ.get("KILL_FROM", "") not in journal.read_text():
+                    return answer
                 for lock, token in locks.items():
                     # Or the next run would wait until it has expired.
                     request(Client(client.host), "DELETE", lock, {"token": token})

@@ -120,8 +120,9 @@ class OldProject:
                     errors.append(f"{container.name}: {exc}")
         if errors:
             raise CliError("; ".join(errors))
-        # This comes last, because a repeated way back finds the replacements through the old containers.
-        for container_id in replaced_ids:
+        # This comes last, because a repeated way back finds the replacements through the old containers. It
+        # finds those of sidecars through their owners, so the sidecars go first.
+        for container_id in reversed(replaced_ids):
             self._engine.delete(f"/containers/{container_id}", v="0")
 
     def _restore_bridge(self, bridge: Mapping[str, Any]) -> str:
