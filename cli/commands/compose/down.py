@@ -27,7 +27,7 @@ from pyswarm.common.errors import InUse, VolumeInUse
 from pyswarm.common.types.replacement import KEPT_INFIX
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Volume
+    from pyswarm.cli.api.types.objects import Service, Volume
     from pyswarm.cli.deploy.move_in.record import Move
 
 #: How long hosts may take to remove the containers of tasks that have ended.
@@ -46,7 +46,11 @@ _POLL_S = 0.5
 @pass_client
 def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes: bool) -> None:
     """Remove a project's services, networks, secrets and configs, or only the named services. They stop in the
-    reverse order of depends_on."""
+    reverse order of depends_on.
+
+    On the hosts with the project's data, the tags of its images are pointed at the images that last ran, so that
+    Docker Compose can take the project back.
+    """
     from pyswarm.cli.deploy.move_in.record import load_move
     from pyswarm.cli.deploy.ownership import is_foreign
 
@@ -59,6 +63,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         raise CliError(f"the stack {name} was not made by 'compose up': remove it with 'pyswarm stack rm {name}'")
     if services:
         chosen = list(deployed_services(client, name, services).values())
+        _leave_images(client, name, chosen)
         stop_before_removal(client, name, [service["Spec"]["Name"] for service in chosen], timeout)
         fail_with(remove_services(client, chosen))
         wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
@@ -69,11 +74,23 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     move = load_move(client, name)
     if move is not None and not move.is_finished and _undo_move(client, name, move, timeout, volumes=volumes):
         return
+    if not volumes:
+        _leave_images(client, name, list(present.values()))
     remove_project(client, name, timeout)
     if volumes:
         if lock.token:
             client.delete(project_path(name, "deployments"))
         fail_with(remove_volumes(client, name))
+
+
+def _leave_images(client: Client, name: str, services: list[Service]) -> None:
+    """Leaves the services' images for Docker Compose. Only admins may change the images of hosts."""
+    from pyswarm.cli.deploy.move_in.record import load_move
+    from pyswarm.cli.deploy.move_out.images import leave_last_images
+
+    if services and swarm_if_admin(client) is not None:
+        move = load_move(client, name)
+        leave_last_images(client, name, {service["ID"] for service in services}, move.node_id if move else "")
 
 
 def _undo_move(client: Client, name: str, move: Move, timeout_s: int | None, *, volumes: bool) -> bool:

@@ -1,0 +1,1 @@
+"""What ``compose down`` does so that Docker Compose can take a project back."""

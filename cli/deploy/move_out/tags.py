@@ -1,0 +1,88 @@
+"""Decides which tags ``compose down`` points at the images that last ran. Pure.
+
+Tasks run an image by its digest or its content, so a host's tag may still mean an earlier release. Docker Compose
+starts whatever the tag means, and would run that release on newer data.
+
+1. Only the hosts on which Docker Compose could continue are changed: those with data of the project, or else the
+   host from which the project has moved in.
+2. A host that has the image gets the tag.
+3. A host that lacks the image gets it from the swarm if the tag means another image there. It also gets it if the
+   project has moved in and the host is the only one of rule 1. Otherwise Docker Compose pulls or builds it.
+4. A tag stays as it is if a container of somebody else was made from it, as that would get another image too.
+5. A tag stays as it is on all hosts while one of them has an image of that name that waits for the next ``up``.
+"""
+
+import enum
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+
+class HostImage(NamedTuple):
+    """An image of one host. Images with the same content have the same ``key`` on all hosts."""
+
+    node_id: str
+    id: str
+    key: str
+    tags: tuple[str, ...] = ()
+    digests: tuple[str, ...] = ()
+    created_s: int = 0
+
+
+class LastImage(NamedTuple):
+    """The content that a service has last run, under the ``tag`` that its Compose file names."""
+
+    tag: str
+    key: str
+    #: ``REPOSITORY@DIGEST`` if it came from a registry.
+    digest: str = ""
+    #: Whether an image was built or loaded under the tag after the last deployment.
+    has_pending_update: bool = False
+
+
+class ReturnHost(NamedTuple):
+    """A host of rule 1. ``tag_users`` has the containers of others, by the tags of their images."""
+
+    node_id: str
+    hostname: str
+    images: Sequence[HostImage]
+    tag_users: Mapping[str, Sequence[str]]
+
+
+class Action(enum.Enum):
+    """What happens to one tag of one host."""
+
+    TAG = enum.auto()
+    FETCH = enum.auto()
+    KEEP_FOR_OTHERS = enum.auto()
+    KEEP_FOR_UPDATE = enum.auto()
+
+
+class TagChange(NamedTuple):
+    """``image_id`` is empty if the host lacks the image, and ``former_id`` if the host lacks the tag."""
+
+    action: Action
+    host: ReturnHost
+    image: LastImage
+    image_id: str
+    former_id: str
+
+
+def plan_tags(images: Sequence[LastImage], hosts: Sequence[ReturnHost], *, has_moved_in: bool) -> list[TagChange]:
+    """Returns a change for each tag of a host that does not mean the image that last ran."""
+    changes = []
+    for host in hosts:
+        for image in images:
+            tagged = next((present for present in host.images if image.tag in present.tags), None)
+            if tagged is not None and tagged.key == image.key:
+                continue
+            image_id = next((present.id for present in host.images if present.key == image.key), "")
+            if tagged is None and not image_id and not (has_moved_in and len(hosts) == 1):
+                continue
+            if image.has_pending_update:
+                action = Action.KEEP_FOR_UPDATE
+            elif tagged is not None and host.tag_users.get(image.tag):
+                action = Action.KEEP_FOR_OTHERS
+            else:
+                action = Action.TAG if image_id else Action.FETCH
+            changes.append(TagChange(action, host, image, image_id, tagged.id if tagged is not None else ""))
+    return changes
