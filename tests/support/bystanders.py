@@ -12,6 +12,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
+import pytest
 from lab import api
 
 from pyswarm.agent.volumes.paths.inspection import STAGING_PREFIX as STAGING_DIRECTORY_PREFIX
@@ -24,8 +25,8 @@ from support.env import wait_until
 #: On all of them. A test that prunes what nobody uses spares them with ``--filter`` and ``NOT_BYSTANDERS``.
 _LABEL = "bystander"
 NOT_BYSTANDERS = f"label!={_LABEL}"
-#: A project that end-to-end tests deploy and remove. The image has its label.
-_DEPLOYED_PROJECT = "notes"
+#: A project that an end-to-end test moves in. The image has its label.
+_MOVING_PROJECT = "movein"
 _IMAGE = "bystander:from-swarm-0123456789ab"
 _RUNNING = f"bystander.1.{'r' * 25}"
 _STOPPED = f"bystander.2.{'s' * 25}"
@@ -66,7 +67,7 @@ class HostBystanders:
 
     def _create_image(self) -> None:
         base = self._post("/containers/create", {"Image": "busybox", "HostConfig": {"NetworkMode": "none"}})["Id"]
-        labels = {**task_labels(f"bystander.1.{'t' * 25}", self._node_id), **built_image_labels(_DEPLOYED_PROJECT)}
+        labels = {**task_labels(f"bystander.1.{'t' * 25}", self._node_id), **built_image_labels(_MOVING_PROJECT)}
         repository, _, tag = _IMAGE.partition(":")
         self._post(f"/commit?container={base}&repo={repository}&tag={tag}", {"Labels": {**labels, _LABEL: ""}})
         api.request(self._engine, "DELETE", f"/containers/{base}", timeout_s=_TIMEOUT_S)
@@ -133,7 +134,7 @@ def bystanders(cluster: Cluster) -> Iterator[None]:
     yield
     cluster.lab.mend(cluster.hosts)
     # An engine that has just started may still be starting the running container.
-    with suppress(AssertionError):
+    with suppress(pytest.fail.Exception):
         wait_until(lambda: states() == before, 10, "the bystanders are as they were")
     changed = {key: (before[key], state) for key, state in states().items() if state != before[key]}
     assert not changed, f"things that are not the swarm's have changed: {changed}"

@@ -128,7 +128,9 @@ class ComposeServer:
 
     def old_containers(self) -> dict[str, Any]:
         """Those of Docker Compose, inspected, by service."""
-        ids = self.lab.docker(SERVER, "ps", "-aq", f"--filter=label=com.docker.compose.project={self.name}").stdout
+        # Bystanders inherit the project's label from their image.
+        labels = (f"com.docker.compose.project={self.name}", "com.docker.compose.config-hash")
+        ids = self.lab.docker(SERVER, "ps", "-aq", *(f"--filter=label={label}" for label in labels)).stdout
         found = json.loads(self.lab.docker(SERVER, "inspect", *ids.split()).stdout) if ids else []
         return {each["Config"]["Labels"]["com.docker.compose.service"]: each for each in found}
 
