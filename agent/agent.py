@@ -261,6 +261,7 @@ class Agent:
         if self._backup_sources is not None:
             self._tasks.spawn(self._backup_sources.remove_leftovers(), "backups")
         self._tasks.spawn(self._volume_monitor.run(), "volumes")
+        self._tasks.spawn(self._volumes.foreign_use.run(self._clock), "foreign-use")
         self._tasks.spawn(self._usage.run(), "usage")
         self._tasks.spawn(self._images.cleanup.run(), "build-cache")
         self._tasks.spawn(self._run_session(), "session")
@@ -473,6 +474,7 @@ class Agent:
 
     async def _engine_up(self) -> None:
         self._logs.engine_up()
+        self._volumes.foreign_use.request_scan()
         await self._worker.engine_up()
         try:
             # Tools expect this network on every member of a swarm, with or without tasks.
@@ -487,6 +489,7 @@ class Agent:
             self._logs.engine_event(event)
         elif event.action == "die":
             self._host.container_ended()
+        self._volumes.foreign_use.engine_event(event)
         self._worker.engine_event(event)
 
     def _description_changed(self) -> None:

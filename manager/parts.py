@@ -47,6 +47,7 @@ from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.backupstores.relay import RepositoryRelay
 from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.move_out import MoveOutLoop
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.loop import OperationLoop
 from pyswarm.manager.volume_data.recovery.images import StoredImages
@@ -148,7 +149,8 @@ class Parts:
             ("rejoin", RejoinWatcher(store, clock, self.queries)),
             ("images", self.image_loop),
             ("operations", self.operations),
-            ("standby", StandbyLoop(store, clock, self.jobs, self._collectors)),
+            ("move-out", MoveOutLoop(store, clock, self.jobs, self.queries)),
+            ("standby", StandbyLoop(store, clock, self.jobs, self.queries, self._collectors)),
             ("synchronous", self.synchronous),
             ("backup-catalog", self.catalog),
             ("backup-verification", VerificationLoop(store, clock, self._identity.node_id)),

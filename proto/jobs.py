@@ -95,6 +95,8 @@ PROMOTE_REPLICA = Action("replica.promote", ReplicaOrder, Epoch)
 UNDO_PROMOTION = Action("replica.undo-promotion", ReplicaOrder, _EMPTY)
 DROP_REPLICA = Action("replica.drop", ReplicaOrder, _EMPTY)
 FORGET_REPLICA = Action("replica.forget", ReplicaOrder, _EMPTY)
+#: Makes an outdated copy an ordinary volume under its present name. Needs ``features.MOVED_OUT_VOLUMES``.
+DISOWN_REPLICA = Action("replica.disown", ReplicaOrder, _EMPTY)
 #: The result of these three is the name under which the data is kept, if there was any.
 RELEASE_REPLICA = Action("replica.release", ReplicaOrder, str)
 SET_ASIDE = Action("replica.set-aside", ReplicaOrder, str)

@@ -35,7 +35,7 @@ from pyswarm.common.types.operation import JobOrder, JobStatus
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.synchronous import SyncOrder
 from pyswarm.common.types.usage import Sample, SamplePage, SampleQuery
-from pyswarm.common.types.volume import VolumeResize
+from pyswarm.common.types.volume import ForeignUse, VolumeResize
 
 Request = TypeVar("Request")
 Reply = TypeVar("Reply")
@@ -77,6 +77,8 @@ PRUNE_VOLUMES = Query("volume.prune", VolumePrune, list[VolumeInfo])
 INSPECT_BINDS = Query("bind.inspect", list[str], list[PathState])
 #: Takes paths that have, or may get, the record of a volume.
 INSPECT_PATHS = Query("path.inspect", list[str], list[PathInfo])
+#: Takes the names of volumes and recorded paths, and answers by those names.
+FOREIGN_USE = Query("volume.foreign-use", list[str], dict[str, ForeignUse])
 COMPARE_FILES = Query("volume.compare", FilesQuery, bytes)
 #: Takes all of the node's orders. The node answers at once, and reports the results (``proto.synchronous``).
 ORDER_COPIES = Query("volume.synchronous", list[SyncOrder], _EMPTY)

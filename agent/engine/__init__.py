@@ -10,7 +10,7 @@ from pyswarm.agent.engine.api import (
     ExecProcess,
     FileMount,
     LogQuery,
-    PathUser,
+    MountUser,
 )
 from pyswarm.agent.engine.docker import DockerEngine
 from pyswarm.agent.engine.errors import (
@@ -41,10 +41,10 @@ __all__ = [
     "LocalImage",
     "LogQuery",
     "LogsUnreadable",
+    "MountUser",
     "NameConflict",
     "NativeSwarmActive",
     "NetworkBusy",
     "NoSuchContainer",
     "NoSuchImage",
-    "PathUser",
 ]

@@ -15,6 +15,8 @@ NODE_LABEL = "com.docker.swarm.node.id"
 NO_AUTH = RegistryAuth()
 #: The action of the event that an engine sends after it has read its configuration again.
 RELOADED = "reload"
+#: The action of the event that says that a volume was removed.
+VOLUME_REMOVED = "volume-destroy"
 
 
 class Attachment(msgspec.Struct, frozen=True):
@@ -42,14 +44,19 @@ class ContainerMount(msgspec.Struct, frozen=True):
     source: str = ""
 
 
-class PathUser(msgspec.Struct, frozen=True, kw_only=True):
-    """A running container and a path of the host that it has, by a bind mount or a volume with ``o: bind``."""
+class MountUser(msgspec.Struct, frozen=True, kw_only=True):
+    """A container and a ``source`` that it mounts: the name of a volume, or a path of the host. A volume with
+    ``o: bind`` counts as both."""
 
     container_id: str
     container_name: str
-    path: str
+    source: str
     is_writable: bool = True
     is_task: bool = False
+    #: The stack of a task, or the project of a container of Docker Compose. Empty for other containers.
+    project: str = ""
+    #: A paused container counts as running.
+    is_running: bool = True
     is_paused: bool = False
 
 
@@ -94,7 +101,7 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 class EngineEvent(msgspec.Struct, frozen=True):
     """An event of a container: a task's, or, with an empty ``task_id``, a user's own. Without a container, the
-    event is about the engine itself."""
+    event is about the engine itself or a volume."""
 
     task_id: str
     action: str
@@ -262,8 +269,8 @@ class Engine(Protocol):
         """Removes a volume with its data. Raises NotFound, unless ``force``, and VolumeInUse."""
         ...
 
-    async def path_users(self) -> Sequence[PathUser]:
-        """Which running containers have which paths of the host."""
+    async def mount_users(self) -> Sequence[MountUser]:
+        """Lists the volumes and paths that each container mounts, whether it runs or not."""
         ...
 
     async def volume_sizes(self) -> Mapping[str, int]:

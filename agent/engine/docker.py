@@ -20,13 +20,14 @@ from pyswarm.agent.engine.api import (
     NO_AUTH,
     NODE_LABEL,
     RELOADED,
+    VOLUME_REMOVED,
     Attachment,
     ContainerInfo,
     EngineEvent,
     ExecProcess,
     FileMount,
     LogQuery,
-    PathUser,
+    MountUser,
 )
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal, Observe
 from pyswarm.agent.engine.config import container_config
@@ -378,9 +379,9 @@ class DockerEngine:
         return EGRESS
 
     async def events(self, since_s: float) -> AsyncIterator[EngineEvent]:
-        """The engine's events about the life, health and networks of containers, and those that say that the
-        engine has read its configuration again."""
-        filters = {"type": ["container", "network", "daemon"], "event": _EVENTS}
+        """The engine's events about the life, health and networks of containers, and those that say that a volume
+        was removed or that the engine has read its configuration again."""
+        filters = {"type": ["container", "network", "volume", "daemon"], "event": _EVENTS}
         stream = self._client.docker.events
         subscriber: Any = stream.subscribe(create_task=False)  # type: ignore[no-untyped-call]
         running = asyncio.ensure_future(stream.run(filters=json.dumps(filters), since=f"{since_s:.6f}"))
@@ -446,9 +447,9 @@ class DockerEngine:
         """Pauses this engine's containers for backups, with a file in ``records`` for each pause."""
         return EnginePauses(self._client, records, self._paused_for_backup)
 
-    async def path_users(self) -> Sequence[PathUser]:
-        """Which running containers have which paths of the host."""
-        return await self._volumes.path_users()
+    async def mount_users(self) -> Sequence[MountUser]:
+        """Lists the volumes and paths that each container mounts, whether it runs or not."""
+        return await self._volumes.mount_users()
 
     async def volume_sizes(self) -> Mapping[str, int]:
         """Bytes in each volume, by name."""
@@ -462,11 +463,13 @@ class DockerEngine:
 
 def _event_of(event: Mapping[str, Any]) -> EngineEvent | None:
     """Translates an event; None if it is of no use here: a task's container was created, a client attached to
-    a user's own, or a network changed."""
+    a user's own, a network changed, or a volume was created."""
     actor, action = event.get("Actor") or {}, str(event.get("Action", ""))
     about = actor.get("Attributes") or {}
     if event.get("Type") == "daemon":
         return EngineEvent("", action)
+    if event.get("Type") == "volume":
+        return EngineEvent("", VOLUME_REMOVED) if action == "destroy" else None
     if event.get("Type") == "network":
         return EngineEvent("", action, str(about["container"])) if about.get("container") else None
     # The attributes are the container's labels and its name. A rename concerns the task that had the old name.

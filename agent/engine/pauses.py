@@ -47,11 +47,14 @@ class EnginePauses:
         async with self._client.call("container_list"):
             containers = await self._client.docker.containers.list()
         paths = list(filter(is_path, volumes))
-        users = await EngineVolumes(self._client).path_users() if paths else ()
+        users = await EngineVolumes(self._client).mount_users() if paths else ()
         return {
             user.container_id: user.is_paused
             for user in users
-            if user.is_writable and any(_reaches(user.path, path) for path in paths)
+            if user.is_running
+            and user.is_writable
+            and is_path(user.source)
+            and any(_reaches(user.source, path) for path in paths)
         } | {
             container.id: container["State"] == "paused"
             for container in containers

@@ -1,17 +1,18 @@
 """The volumes of an engine, and which containers use them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
+from aiodocker.containers import DockerContainer
 from aiodocker.volumes import DockerVolume
 
-from pyswarm.agent.engine.api import PathUser
+from pyswarm.agent.engine.api import MountUser
 from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.common.docker.container_states import RUNNING_STATES
 from pyswarm.common.docker.foreign import container_name
-from pyswarm.common.docker.labels import VOLUME_LABEL
-from pyswarm.common.docker.ownership import task_of_container
+from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
+from pyswarm.common.docker.ownership import project_of_container, task_of_container
 from pyswarm.common.docker.recorded_paths import bound_path, normalized
 from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import VolumeInfo
@@ -48,24 +49,15 @@ class EngineVolumes:
                     used.setdefault(str(mount.get("Name", "")), {})[container.id] = runs
         return used
 
-    async def path_users(self) -> Sequence[PathUser]:
-        """Which running containers have which paths of the host."""
-        devices = {volume.name: bound_path(volume.options) for volume in await self.all()}
+    async def mount_users(self) -> Sequence[MountUser]:
+        """Lists the volumes and paths that each container mounts, whether it runs or not."""
+        async with self._client.call("volume_list"):
+            volumes: Any = self._client.docker.volumes
+            listed = (await volumes.list()).get("Volumes") or ()
+        devices = {volume["Name"]: bound_path(volume.get("Options") or {}) for volume in listed}
         async with self._client.call("container_list"):
-            containers = await self._client.docker.containers.list()
-        return [
-            PathUser(
-                container_id=container.id,
-                container_name=container_name(container["Names"]),
-                path=normalized(path),
-                is_writable=bool(mount.get("RW")),
-                is_task=bool(task_of_container(container_name(container["Names"]), container["Labels"] or {})),
-                is_paused=container["State"] == "paused",
-            )
-            for container in containers
-            for mount in container["Mounts"] or ()
-            if (path := mount.get("Source") if mount.get("Type") == "bind" else devices.get(mount.get("Name")))
-        ]
+            containers = await self._client.docker.containers.list(all=True)
+        return [user for container in containers for user in _mount_users(container, devices)]
 
     async def create(self, name: str, options: Mapping[str, str], labels: Mapping[str, str]) -> VolumeInfo:
         """Creates a volume of the driver ``local``, unless one has the name, and returns it."""
@@ -97,6 +89,29 @@ class EngineVolumes:
             if size > 0:
                 sizes[str(shown.get("Name", ""))] = int(size)
         return sizes
+
+
+def _mount_users(container: DockerContainer, devices: Mapping[str, str]) -> Iterator[MountUser]:
+    """Yields what one container mounts. ``devices`` has the path of each volume with ``o: bind``."""
+    name, labels = container_name(container["Names"]), container["Labels"] or {}
+    is_task = bool(task_of_container(name, labels))
+    for mount in container["Mounts"] or ():
+        volume = mount.get("Name", "")
+        path = mount.get("Source") if mount.get("Type") == "bind" else devices.get(volume)
+        sources = [volume] if volume else []
+        if path:
+            sources.append(normalized(path))
+        for source in sources:
+            yield MountUser(
+                container_id=container.id,
+                container_name=name,
+                source=source,
+                is_writable=bool(mount.get("RW")),
+                is_task=is_task,
+                project=labels.get(STACK_LABEL, "") if is_task else project_of_container(labels),
+                is_running=container["State"] in RUNNING_STATES,
+                is_paused=container["State"] == "paused",
+            )
 
 
 def _info(shown: Mapping[str, Any], used: Mapping[str, Mapping[str, bool]]) -> VolumeInfo:

@@ -101,3 +101,7 @@ HOST_PATHS: Final = 5
 DEPLOYMENTS: Final = 5
 #: All data of a project is backed up and restored by one command, and backed up before a deployment.
 PROJECT_BACKUPS: Final = 5
+
+#: Nodes remember which volumes and paths Docker Compose has mounted, so that the swarm can let go of them. A
+#: volume remembers where it was last used.
+MOVED_OUT_VOLUMES: Final = 6

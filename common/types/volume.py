@@ -190,6 +190,8 @@ class Volume(Object, frozen=True):
     retention_waits_until: Annotated[datetime | None, Since(5)] = None
     #: Of a path: that of the file system on which its node has it. On another one, it counts as missing.
     mount_point: Annotated[str, Since(5)] = ""
+    #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
+    last_used_on: Annotated[str, Since(6)] = ""
 
     @property
     def is_on_drbd(self) -> bool:
@@ -270,6 +272,15 @@ class VolumeInfo(Object, frozen=True):
     standby: StandbyStatus | None = None
     #: None unless it is stored.
     protection: Protection | None = None
+
+
+class ForeignUse(Object, frozen=True):
+    """Who else than the swarm uses a volume or a path of a node. Not stored."""
+
+    #: The names of the containers that mount it and are not tasks, whether they run or not.
+    containers: tuple[str, ...] = ()
+    #: The Compose projects whose containers have mounted it since a task of that project last did.
+    compose_projects: tuple[str, ...] = ()
 
 
 class VolumeResize(Object, frozen=True):

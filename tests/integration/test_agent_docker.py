@@ -243,7 +243,7 @@ async def test_a_container_that_inherits_the_labels_of_a_task_is_not_a_task(
         assert [container.task_id for container in await engine.containers(NODE)] == [task.id]
         assert [container.task_id for container in await engine.all_of_ours()] == [task.id]
         assert (await engine.inspect("mine")).task_id == ""
-        assert [(user.container_name, user.is_task) for user in await engine.path_users()] == [("mine", False)]
+        assert [(user.container_name, user.is_task) for user in await engine.mount_users()] == [("mine", False)]
     finally:
         dockerd.docker("rm", "--force", "mine")
         dockerd.docker("rmi", image_id)

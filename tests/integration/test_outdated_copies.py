@@ -9,7 +9,7 @@ from support.sized_volumes import volume_store
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import outdated
-from pyswarm.agent.volumes.replication.records import Records
+from pyswarm.agent.volumes.replication.records import Record, Records
 from pyswarm.agent.volumes.replication.source import Source
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import Unavailable
@@ -38,6 +38,9 @@ class Host:
     async def set_aside(self, epoch: int) -> str:
         return await self._outdated.set_aside_by_name(ReplicaOrder(uid="u", name=NAME, epoch=epoch))
 
+    async def disown(self) -> None:
+        await self._outdated.disown(ReplicaOrder(uid="u", name=NAME))
+
     async def names(self) -> list[str]:
         return [volume.name for volume in await self.volumes.all() if volume.labels.items() >= LABELS.items()]
 
@@ -61,6 +64,15 @@ async def test_the_data_of_each_epoch_is_kept_and_never_pruned(host: Host, size_
         assert (await host.set_aside(epoch), await host.set_aside(epoch)) == (name, "")
     assert not await host.volumes.prune(VolumePrune(labels=(f"{STACK_LABEL}=outdated",)))
     assert await host.rows() == {"lost-unsent": "before 1", "lost-unsent-2": "before 2"}
+
+
+async def test_a_copy_that_has_moved_out_keeps_its_name_and_loses_its_epoch(host: Host) -> None:
+    await host.make("of Compose", 256 * MIB)
+    records = Records(host.volumes.store)
+    await records.write(NAME, Record(uid="u", name=NAME))
+    for _ in range(2):
+        await host.disown()
+    assert (records.all(), await host.rows()) == ([], {NAME: "of Compose"})
 
 
 @pytest.mark.parametrize("is_renamed", [False, True])

@@ -60,7 +60,7 @@ class Swarm:
         await self.resign()
         self.collectors = CollectorRegistry()
         self._leading = asyncio.create_task(
-            loop.StandbyLoop(self.store, SystemClock(), self.jobs, self.collectors).run()
+            loop.StandbyLoop(self.store, SystemClock(), self.jobs, self._manager.queries, self.collectors).run()
         )
 
     async def resign(self) -> None:

@@ -18,10 +18,10 @@ from pyswarm.agent.engine import (
     FileMount,
     LogQuery,
     LogsUnreadable,
+    MountUser,
     NameConflict,
     NoSuchContainer,
     NoSuchImage,
-    PathUser,
 )
 from pyswarm.agent.engine.api import NO_AUTH
 from pyswarm.agent.engine.imagestore import LocalImage, Otherwise
@@ -59,7 +59,7 @@ class FakeEngine:
         self.attachments: dict[str, Sequence[Attachment]] = {}
         self.egress: dict[str, bool] = {}
         self.mounts: dict[str, Sequence[FileMount]] = {}
-        self.bound: list[PathUser] = []
+        self.bound: list[MountUser] = []
         #: Containers that users made, by network and address.
         self.places: dict[tuple[str, str], str] = {}
         #: What a container gets when it runs: its address on the egress network, and its ports on the host.
@@ -405,7 +405,7 @@ class FakeEngine:
             raise VolumeInUse(f"remove {name}: volume is in use - [{', '.join(volume.used_by)}]")
         del self.stored[name]
 
-    async def path_users(self) -> Sequence[PathUser]:
+    async def mount_users(self) -> Sequence[MountUser]:
         """Returns ``bound``."""
         return self.bound
 

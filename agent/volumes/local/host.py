@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.engine import DockerEngine, Engine
 from pyswarm.agent.queryhandlers import QueryHandlers
+from pyswarm.agent.volumes.local.foreign_use import ForeignUseWatcher
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
 from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore
@@ -48,6 +49,7 @@ class HostVolumes:
         own = (*own_dirs, str(store.directory))
         inspector = Inspector(own=lambda: (*own, engine.root_dir if isinstance(engine, DockerEngine) else ""))
         self.paths = HostPaths(engine, inspector, store.directory / "paths", store.free_and_floor_bytes)
+        self.foreign_use = ForeignUseWatcher(engine, store.directory / "compose-mounts")
         #: By volume, why it could not be mounted the last time.
         self._mount_errors: dict[str, str] = {}
 
@@ -59,6 +61,7 @@ class HostVolumes:
         handlers.register(queries.REMOVE_VOLUME, lambda query: self.remove(query.name, force=query.force))
         handlers.register(queries.PRUNE_VOLUMES, self.prune)
         handlers.register(queries.INSPECT_PATHS, self.paths.inspect)
+        handlers.register(queries.FOREIGN_USE, self.foreign_use.report)
 
     def bind_options(self, name: str) -> dict[str, str]:
         """The options with which the engine mounts a volume with a size."""

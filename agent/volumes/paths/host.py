@@ -99,10 +99,10 @@ class HostPaths:
 
     async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
         """Raises VolumeInUse if a container runs that has mounted the path or one below it."""
-        for user in await self._engine.path_users():
+        for user in await self._engine.mount_users():
             may_run = (user.is_task and tasks_may_run) or (readers_may_run and not user.is_writable)
-            if is_within(user.path, path) and not may_run:
-                raise VolumeInUse(f"container {user.container_name} uses {user.path}: stop it first")
+            if user.is_running and is_within(user.source, path) and not may_run:
+                raise VolumeInUse(f"container {user.container_name} uses {user.source}: stop it first")
 
     # --- writing ---
 
@@ -194,10 +194,14 @@ class HostPaths:
 
     async def set_aside(self, path: str, suffix: str) -> str:
         """Renames an outdated copy to ``PATH-SUFFIX``, with a number if that is taken, and returns that path.
-        Empty if there is no data."""
+        Empty if there is no data. Raises VolumeInUse while any container that is not a task mounts the path."""
         if (await self.require_writable(path, replaces=True)).info.state is not PathState.DATA:
             return ""
         await self.require_unused(path, tasks_may_run=False)
+        for user in await self._engine.mount_users():
+            # At its next start, a stopped container would get an empty directory.
+            if not user.is_task and is_within(user.source, path):
+                raise VolumeInUse(f"container {user.container_name} uses the outdated copy of {path}: remove it")
         names = itertools.chain([f"{path}-{suffix}"], (f"{path}-{suffix}-{n}" for n in itertools.count(2)))
         free = await run_in_own_thread(lambda: next(name for name in names if not os.path.lexists(name)), "paths")
         await self.rename(path, free)

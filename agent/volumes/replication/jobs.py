@@ -56,6 +56,7 @@ class Replicator:
         jobs.register(actions.RELEASE_REPLICA, self._handler(lambda order: self._copies.release(order.uid)))
         jobs.register(actions.DROP_REPLICA, self._handler(lambda order: self._copies.drop(order.uid)))
         jobs.register(actions.FORGET_REPLICA, self._handler(self._source.forget))
+        jobs.register(actions.DISOWN_REPLICA, self._handler(self._outdated.disown))
         jobs.register(actions.SET_ASIDE, self._handler(self._outdated.set_aside))
         jobs.register(actions.SET_ASIDE_BY_NAME, self._handler(self._outdated.set_aside_by_name))
 

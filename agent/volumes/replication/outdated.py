@@ -23,7 +23,7 @@ _GRACE_S = 10.0
 
 
 class Outdated:
-    """Both methods stop the volume's tasks and rename it. They return the new name, or an empty string."""
+    """The methods that set a volume aside stop its tasks and rename it. They return the new name, or ""."""
 
     def __init__(self, engine: Engine, volumes: HostVolumes, records: Records, source: Source) -> None:
         self._engine = engine
@@ -43,6 +43,13 @@ class Outdated:
         if self._records.live(order.uid, order.name) is not None:
             return await self.set_aside(order)
         return await self._rename(order) if await self._volumes.all(order.name) else ""
+
+    async def disown(self, order: ReplicaOrder) -> None:
+        """Deletes the epoch and the snapshots of a volume that has moved out to Docker Compose. Its data and its
+        name stay, and it is no longer reported as an outdated copy."""
+        if self._records.live(order.uid, order.name) is not None:
+            await self._source.forget_all(order.name)
+            self._records.delete(order.name)
 
     async def _rename(self, order: ReplicaOrder) -> str:
         existing = next(iter(await self._engine.volumes(order.name)), None)

@@ -11,7 +11,7 @@ import msgspec
 
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.errors import PyswarmError
-from pyswarm.common.system.durable import write_durably
+from pyswarm.common.system.durable import remove_durably, write_durably
 
 
 class Received(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,6 +85,10 @@ class Records:
         """Stores a record durably."""
         await asyncio.to_thread(write_durably, self._path(key), msgspec.json.encode(record) + b"\n")
         return Held(key, record, self._store.get(key).is_complete)
+
+    def delete(self, key: str) -> None:
+        """Deletes a record, so that its volume is no copy of any other."""
+        remove_durably(self._path(key))
 
     def _read(self, key: str) -> Held | None:
         try:

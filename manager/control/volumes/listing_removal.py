@@ -47,9 +47,8 @@ from pyswarm.manager.resources.volume_records.paths import paths_on
 from pyswarm.manager.resources.volume_records.presence import is_substitute
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, stranded_volumes
 from pyswarm.manager.resources.volume_records.successors import successor_uid
-from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.last_backups import keep_last_backups
 from pyswarm.manager.volume_data.backups.protection import with_protection
-from pyswarm.manager.volume_data.backups.sets import SetIndex
 from pyswarm.manager.volume_data.operations.preemption import preempt
 from pyswarm.manager.volume_data.operations.steps import require_idle, unfinished
 from pyswarm.manager.volume_data.standby.status import with_standbys
@@ -226,7 +225,8 @@ class VolumeControl:
                 ) from exc
             forget, is_lost = give_up_volume, True
         if is_lost:
-            await self._store.update(lambda tx: _keep_last_backups(tx, volume), reason="volume remove")
+            lost_id = volume_id(volume.node_id, volume.name)
+            await self._store.update(lambda tx: keep_last_backups(tx, lost_id), reason="volume remove")
         stored = self._store.view.volumes.get(volume_id(volume.node_id, volume.name))
         notes = list(removal_notes(self._store.view, stored, keeps_standby=is_lost)) if stored is not None else []
         if has_standby and is_lost:
@@ -287,18 +287,6 @@ class VolumeControl:
         busy = (v for v in view.volumes.values() if volume_id(node_id, v.spec.name) in locked)
         names = (v.spec.name for v in (*kept, *awaited, *busy))
         return replace(order, keep=tuple(dict.fromkeys((*names, *damaged))))
-
-
-def _keep_last_backups(tx: Transaction, lost: VolumeInfo) -> None:
-    """Default backups expire after their volume is removed, but a lost volume's newest one must not, nor that of
-    its newest set, which alone fits the other members'."""
-    view = tx.view
-    volume = view.volumes.get(volume_id(lost.node_id, lost.name))
-    backups = [copy.backup for copy in copies_of(view, volume) if copy.backup] if volume is not None else []
-    in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
-    for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
-        for each in records.all_copies(view, kept) if kept.expires_with_volume else ():
-            tx.update(replace(each, is_default=False, is_for_deployment=False, expires_at=None))
 
 
 def _bound_record(view: View, volume: VolumeInfo) -> str:

@@ -1,5 +1,5 @@
 """Asks nodes for what the store does not have: which of their probes fail and why, what their firewalls block,
-how full volumes are, and which data they have kept after a failover."""
+how full volumes are, which data they have kept after a failover, and which containers still use outdated data."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
@@ -10,7 +10,7 @@ import msgspec
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types import EPOCH, Node, NodeState, VolumeQuery, paths, timestamp
-from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
@@ -19,7 +19,10 @@ from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.proto.queries import LIST_VOLUMES, NETWORK_PATHS
+from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
+from pyswarm.manager.resources.volume_records.outdated import outdated_copies
+from pyswarm.manager.resources.volume_records.stranded import is_gone
+from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 
 #: How many nodes are asked in turn in one round. Each has probed all others, so few are enough to find a host that
 #: is cut off. As many again are asked because of the last round's failures.
@@ -52,18 +55,29 @@ class NodeObserver:
         #: The names of unsent volumes, and when each node last listed its volumes, by the ids of nodes.
         self.unsent: dict[str, list[str]] = {}
         self._listed_at: dict[str, datetime] = {}
+        #: Who uses each outdated copy, by the id of its node and by its name.
+        self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
 
     def forget(self) -> None:
         """Drops the results, which a manager that does not lead cannot keep current."""
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at = {}, {}
-        self.unsent, self._listed_at = {}, {}
+        self.unsent, self._listed_at, self.outdated_uses = {}, {}, {}
 
     async def observe(self) -> None:
         """Makes one round."""
         self.failed_paths = await self._ask_paths()
         self.usages = await self._ask_usages()
         await self._ask_unsent()
+        self.outdated_uses = await self._ask_outdated_uses()
+
+    async def _ask_outdated_uses(self) -> Mapping[str, Mapping[str, ForeignUse]]:
+        view = self._store.view
+        requests: dict[str, list[str]] = {}
+        for volume, copy in outdated_copies(view):
+            if not is_gone(view, copy.node_id) and reports_foreign_use(view.nodes.find(copy.node_id)):
+                requests.setdefault(copy.node_id, []).append(volume.spec.name)
+        return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 
     async def _ask_paths(self) -> list[FailedPath]:
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME

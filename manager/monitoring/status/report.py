@@ -22,7 +22,7 @@ from pyswarm.common.types.status import (
     TaskCount,
 )
 from pyswarm.common.types.usage import NodeUsage
-from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
@@ -33,6 +33,7 @@ from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
 from pyswarm.manager.monitoring.status.notify_targets import delivery_problems
 from pyswarm.manager.monitoring.status.open_ports import open_ports
+from pyswarm.manager.monitoring.status.outdated_use import outdated_use_problems
 from pyswarm.manager.monitoring.status.promotions import stalled_promotions
 from pyswarm.manager.monitoring.status.services import ServiceHealth, explain_trouble, service_problem
 from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
@@ -85,6 +86,8 @@ class Facts:
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
     #: The names of the volumes that each node has set aside after a failover, by its id.
     unsent: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    #: Who uses each outdated copy of a volume, by the id of its node and by its name.
+    outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = field(default_factory=dict)
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
 
@@ -115,6 +118,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         found += zone_problems(view)
         found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent)
+        found += outdated_use_problems(view, facts.outdated_uses)
         found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)
     problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)

@@ -105,6 +105,7 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
             volume = replace(volume, uid=volume_id(task.id, spec.name))
         if spec.name in optional and volume.is_missing:
             volume = replace(volume, has_data=False, is_missing=False)
+        volume = replace(volume, last_used_on="")
         if volume != stored:
             tx.update(volume)
         # Agents hide the option size from the engine for each volume that they are told of.

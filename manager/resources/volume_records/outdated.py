@@ -41,12 +41,26 @@ def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy
 
 def outdated_copies(view: View) -> Iterator[tuple[Volume, OutdatedCopy]]:
     """All of them, each with its volume, which may have been removed."""
-    removed = (
-        Volume(id="", uid=each.uid, spec=VolumeSpec(name=each.name), outdated=each.outdated)
-        for each in (view.cluster.removed_volumes if view.cluster is not None else ())
-        if each.outdated
-    )
+    removed = [as_volume(volume) for volume in removed_volumes(view) if volume.outdated]
     return ((volume, copy) for volume in (*view.volumes.values(), *removed) for copy in volume.outdated)
+
+
+def removed_volumes(view: View) -> tuple[RemovedVolume, ...]:
+    """Returns what the swarm remembers of removed volumes, the oldest first."""
+    return view.cluster.removed_volumes if view.cluster is not None else ()
+
+
+def as_volume(removed: RemovedVolume) -> Volume:
+    """Returns a record of a removed volume, which has neither an ID nor a node."""
+    spec = VolumeSpec(name=removed.name)
+    return Volume(id="", uid=removed.uid, spec=spec, claims=removed.claims, outdated=removed.outdated)
+
+
+def note_copy(tx: Transaction, object_id: str, copy: OutdatedCopy) -> None:
+    """Remembers an outdated copy that a node has reported itself, unless the swarm knows of it already."""
+    volume = tx.view.volumes.get(object_id)
+    if volume is not None and all(known.node_id != copy.node_id for known in volume.outdated):
+        tx.update(replace(volume, outdated=(*volume.outdated, copy)[-MAX_REMEMBERED:]))
 
 
 def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, OutdatedCopy]]:
@@ -112,8 +126,10 @@ def may_have_successor(tx: Transaction, removed: Volume) -> bool:
 def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
     """The volume of that name that the node may still have. It stays as it is until a recovery needs its name, as
     a user may want to adopt it."""
-    removed = view.cluster.removed_volumes if view.cluster is not None else ()
-    return next((each for each in reversed(removed) if (each.given_up_on, each.name) == (node_id, name)), None)
+    for removed in reversed(removed_volumes(view)):
+        if (removed.given_up_on, removed.name) == (node_id, name):
+            return removed
+    return None
 
 
 def forget_given_up(tx: Transaction, removed: RemovedVolume) -> None:

@@ -30,6 +30,8 @@ def relocated(volume: Volume, node_id: str) -> Volume:
 
 def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
     """Stores ``moved`` in place of ``volume``, and of a record that its node has already. Returns it."""
+    if tx.can_store(features.MOVED_OUT_VOLUMES):
+        moved = replace(moved, last_used_on=volume.last_used_on or volume.node_id)
     tx.delete(volume)
     return put_volume(tx, moved)
 

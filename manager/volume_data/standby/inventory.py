@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
@@ -14,10 +15,17 @@ from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.replication import Replica, ReplicaOrder, Replication
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.moved_out import (
+    can_move_out,
+    is_used_by_compose,
+    reports_foreign_use,
+)
 from pyswarm.manager.resources.volume_records.outdated import (
     can_set_aside,
     forget_copy,
     is_overwritten,
+    note_copy,
     outdated_copies,
 )
 from pyswarm.manager.resources.volume_records.stranded import is_gone
@@ -27,6 +35,7 @@ from pyswarm.manager.volume_data.standby.decisions import Action, Step, steps_fo
 from pyswarm.manager.volume_data.standby.orders import Orders, update_state, volume_of
 from pyswarm.manager.volume_data.standby.rounds import Rounds
 from pyswarm.proto import jobs as actions
+from pyswarm.proto.queries import FOREIGN_USE
 
 log = get_logger("standby")
 
@@ -45,10 +54,11 @@ _MAX_REMOVED = 10_000
 class Inventory:
     """Checks one node at a time."""
 
-    def __init__(self, store: Store, orders: Orders, rounds: Rounds) -> None:
+    def __init__(self, store: Store, orders: Orders, rounds: Rounds, queries: QueryBroker) -> None:
         self._store = store
         self._orders = orders
         self._rounds = rounds
+        self._queries = queries
         #: The uids of the latest volumes that users have removed while this manager led.
         self._removed: dict[str, None] = {}
 
@@ -97,12 +107,24 @@ class Inventory:
 
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
         if can_set_aside(self._store.view, volume, copy):
+            if await self._may_have_moved_out(volume, copy.node_id):
+                return
             order = ReplicaOrder(uid=volume.uid, name=volume.spec.name, epoch=copy.epoch + 1)
             (result,) = await self._orders.run(_KEY, [Order.of(copy.node_id, actions.SET_ASIDE_BY_NAME, order)])
             await self._note_unsent(volume, copy.node_id, result)
         elif not is_overwritten(self._store.view, volume, copy):
             return
         await self._store.update(lambda tx: forget_copy(tx, volume.uid, copy), reason="outdated copy")
+
+    async def _may_have_moved_out(self, volume: Volume, node_id: str) -> bool:
+        """Whether the node's copy may be Docker Compose's by now, which must find it under its name."""
+        view = self._store.view
+        if not can_move_out(view, volume):
+            return False
+        if not reports_foreign_use(view.nodes.find(node_id)):
+            return True  # the copy stays outdated until its node is upgraded, or a service mounts the volume
+        uses = await self._queries.ask(node_id, FOREIGN_USE, [volume.spec.name])
+        return is_used_by_compose(volume, uses)
 
     async def _note_unsent(self, volume: Volume, node_id: str, result: bytes) -> None:
         if name := one_line(result_of(actions.SET_ASIDE, result), _MAX_NAME_CHARS):
@@ -137,6 +159,15 @@ class Inventory:
                 log.warning("a node has a newer copy of a volume", volume=volume.spec.name, node=node_id)
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=node_id))
             return
+        if volume is not None and step.action is Action.SET_ASIDE:
+            # Once it is stored, it is treated like any other outdated copy, and no task starts on it.
+            copy = OutdatedCopy(node_id=node_id, epoch=replica.epoch)
+            can_store = self._store.can_store(features.OUTDATED_COPIES) and replica.name == volume.spec.name
+            if can_store and can_set_aside(self._store.view, volume, copy):
+                await self._store.update(
+                    lambda tx: note_copy(tx, volume.id, replace(copy, seen_at=tx.now)), reason="outdated copy"
+                )
+                return
         if volume is not None and step.action is Action.UNDO_PROMOTION:
             await update_state(self._store, volume, lambda v: _without_copy(v.replication, node_id))
         epoch = volume.replication.epoch if volume is not None else 0

@@ -16,6 +16,7 @@ from pyswarm.common.types import Node, NodeState, Volume, timestamp
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
+from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, is_overwritten, outdated_copies
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.resources.volume_records.stranded import is_gone
@@ -41,11 +42,13 @@ class StandbyLoop(StoreLoop):
 
     name = "standby"
 
-    def __init__(self, store: Store, clock: Clock, jobs: JobRunner, collectors: CollectorRegistry) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, jobs: JobRunner, queries: QueryBroker, collectors: CollectorRegistry
+    ) -> None:
         super().__init__(store, clock)
         orders = Orders(jobs, clock)
         self._rounds = Rounds(store, clock, orders, StandbyMetrics(store, clock, collectors))
-        self._inventory = Inventory(store, orders, self._rounds)
+        self._inventory = Inventory(store, orders, self._rounds, queries)
         self._tasks = TaskGroupOwner("standby")
         self._replicating: dict[_Key, asyncio.Task[None]] = {}
         self._checking: dict[str, asyncio.Task[None]] = {}

@@ -63,6 +63,9 @@ class Network(QueryBroker):
 
     async def ask(self, node_id: str, query: Any, request: Any, *_limits: float, **_named: float) -> Any:
         self.reach(node_id)
+        if query is queries.FOREIGN_USE:
+            # The leader asks this at intervals. Drawing its delays would change what every seed stands for.
+            return self._answer(self.reach(node_id), query, request)
         limit_s = 0.5 if query is queries.RUN_JOB else 0.01
         await self._clock.sleep(self._rng.uniform(0, limit_s))
         answer = self._answer(self.reach(node_id), query, request)
@@ -77,6 +80,7 @@ class Network(QueryBroker):
             queries.LIST_VOLUMES.name: host.list_volumes,
             queries.REMOVE_VOLUME.name: host.remove_volume,
             queries.INSPECT_PATHS.name: host.inspect_paths,
+            queries.FOREIGN_USE.name: host.foreign_use,
             queries.INSPECT_BINDS.name: lambda paths: [host.path_state(path) for path in paths],
             queries.NODE_PROOFS.name: lambda _: list(host.proofs),
             queries.RUN_JOB.name: lambda order: self._run(host, order),

@@ -12,7 +12,7 @@ from pyswarm.common.errors import NotFound, VolumeInUse
 from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.replication import ReplicaOrder
-from pyswarm.common.types.volume import VolumeUsage
+from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.common.volumes.names import is_path
 
 #: The writes that a volume has had, by their numbers. Older data is a prefix of newer data.
@@ -38,6 +38,8 @@ class Directory:
     is_unused: bool = False
     #: Made by somebody else on its engine.
     is_foreign: bool = False
+    #: The containers that mount it and are not tasks, and the Compose projects that have mounted it.
+    foreign_use: ForeignUse = field(default_factory=ForeignUse)
     options: dict[str, str] = field(default_factory=dict)
     used_bytes: int = 1
     #: How long it takes to measure it, and to back it up.
@@ -166,6 +168,9 @@ class Host:
         return [
             PathInfo(state=self.path_state(path), mount_point=self.mount_point, free_bytes=2**40) for path in paths
         ]
+
+    def foreign_use(self, names: list[str]) -> dict[str, ForeignUse]:
+        return {name: self.volumes[name].foreign_use for name in names if name in self.volumes}
 
     def remove_volume(self, query: VolumeQuery) -> None:
         if not query.force:

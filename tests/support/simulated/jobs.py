@@ -236,6 +236,10 @@ class Job:
         if (standby := self._host.standbys.pop(order.uid, None)) is not None:
             self._host.on_deleted(self._host, standby.data or (), False)
 
+    def replica_disown(self, order: ReplicaOrder) -> None:
+        if (live := self._live(order)) is not None:
+            live.uid, live.epoch = "", 0
+
     def replica_set_aside(self, order: ReplicaOrder) -> str:
         if (live := self._live(order)) is None or live.epoch >= order.epoch:
             return ""
@@ -247,6 +251,8 @@ class Job:
         return self._set_aside(order.name) if order.name in self._volumes else ""
 
     def _set_aside(self, name: str) -> str:
+        if containers := self._volumes[name].foreign_use.containers:
+            raise VolumeInUse(f"container {containers[0]} uses the outdated copy of volume {name}: remove it")
         self._host.remove_containers(name)
         new_name = self._free_name(f"{name}-unsent")
         self._volumes[new_name] = self._volumes.pop(name)

@@ -61,6 +61,7 @@ from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backups.verify_loop import VerificationLoop
 from pyswarm.manager.volume_data.backupstores.buckets import Buckets
 from pyswarm.manager.volume_data.kinds import KINDS
+from pyswarm.manager.volume_data.move_out import MoveOutLoop
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.loop import OperationLoop
 from pyswarm.manager.volume_data.standby.loop import StandbyLoop
@@ -172,7 +173,8 @@ class World:
             PathKeeper(store, clock),
             RejoinWatcher(store, clock, queries),
             operations,
-            StandbyLoop(store, clock, jobs, collectors),
+            MoveOutLoop(store, clock, jobs, queries),
+            StandbyLoop(store, clock, jobs, queries, collectors),
             self.drbd.leader,
             catalog,
             VerificationLoop(store, clock, node_id),

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from support.path_host import PathHost
 
-from pyswarm.agent.engine import PathUser
+from pyswarm.agent.engine import MountUser
 from pyswarm.agent.volumes.backups import sources
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
-from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.errors import FailedPrecondition, VolumeInUse
 from pyswarm.common.types.backup import BackupSetOrder
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume
@@ -135,9 +135,20 @@ async def staged_swap(host: PathHost) -> Swap:
     return swap
 
 
+async def test_an_outdated_copy_is_not_renamed_under_a_users_stopped_container(host: PathHost) -> None:
+    path = str(filled(host.root / "srv/data"))
+    host.engine.bound = [MountUser(container_id="c", container_name="mine", source=path, is_running=False)]
+    with pytest.raises(VolumeInUse, match="container mine uses the outdated copy"):
+        await host.paths.set_aside(path, "unsent")
+    host.engine.bound = []
+    assert await host.paths.set_aside(path, "unsent") == f"{path}-unsent"
+
+
 async def test_replaced_data_is_renamed_once_its_users_have_stopped(host: PathHost) -> None:
     swap = await staged_swap(host)
-    host.engine.bound = [PathUser(container_id="c", container_name="web", path=f"{swap.name}/logs", is_task=True)]
+    host.engine.bound = [
+        MountUser(container_id="c", container_name="web", source=f"{swap.name}/logs", is_task=True)
+    ]
     assert "container web uses" in (await host.run(actions.SWAP_REPLACEMENT, swap)).error
     host.engine.bound = []
     assert [await host.do(actions.SWAP_REPLACEMENT, swap) for _ in range(2)] == ["intact"] * 2

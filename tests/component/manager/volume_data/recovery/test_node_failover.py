@@ -207,7 +207,8 @@ async def test_a_node_that_returns_later_sets_restored_volumes_aside_once_its_re
     assert "until its outdated copy is set aside" in why_held(stopped_volumes(world.store.view), task, world.h1)
 
     await world.store.update(lambda tx: tx.delete(world.volume("data")))
-    loop = StandbyLoop(world.store, SystemClock(), world.swarm.jobs, CollectorRegistry())
+    queries = world.swarm.cluster.managers[0].queries
+    loop = StandbyLoop(world.store, SystemClock(), world.swarm.jobs, queries, CollectorRegistry())
     world.swarm.cluster.owner.spawn(loop.run(), "standby")
     await eventually(lambda: not stopped_volumes(world.store.view), "the copies are set aside")
     assert (world.done.count(SET_ASIDE), world.volume("wal").replication.unsent) == (2, "h1/wal-unsent")

@@ -46,6 +46,7 @@ OF_THE_VOLUME = {
     "replication": Replication(epoch=3),
     "replacement": Replacement(at=datetime(2026, 1, 1, tzinfo=UTC)),
     "outdated": (OutdatedCopy(node_id="n4"),),
+    "last_used_on": "n0",
     "retention_waits_until": datetime(2026, 1, 2, tzinfo=UTC),
 }
 CLAIM = VolumeClaim(service_name="db", slot=1)

@@ -1,0 +1,49 @@
+"""The problem of an outdated copy that a user's container mounts, so that the swarm cannot set it aside. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from pyswarm.common.text import abridged, one_line
+from pyswarm.common.types import Node
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.types.volume import ForeignUse
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.moved_out import can_move_out, is_used_by_compose
+from pyswarm.manager.resources.volume_records.outdated import outdated_copies
+
+_MAX_NAME_CHARS = 128
+
+
+def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse]]) -> Iterator[Problem]:
+    """Yields a warning for each such copy. ``uses`` has the nodes' reports, by their IDs."""
+    problems: dict[str, Problem] = {}
+    for volume, copy in outdated_copies(view):
+        name, node, report = volume.spec.name, view.nodes.get(copy.node_id), uses.get(copy.node_id, {})
+        containers = report.get(name, ForeignUse()).containers
+        if node is None or not containers or volume_id(node.id, name) in view.volumes:
+            continue
+        if is_used_by_compose(volume, report) and can_move_out(view, volume):
+            continue  # the swarm is about to let go of it
+        problem = _problem(node, name, containers)
+        problems[problem.id] = problem
+    yield from problems.values()
+
+
+def _problem(node: Node, name: str, containers: Sequence[str]) -> Problem:
+    hostname = node_name(node)
+    named = abridged([one_line(container, _MAX_NAME_CHARS) for container in containers], MAX_NAMED)
+    users = f"Container {named} uses" if len(containers) == 1 else f"Containers {named} use"
+    remedy = f"Remove {named} on {hostname} with 'docker rm --force'."
+    if not is_path(name):
+        remedy += f" The swarm then keeps the outdated data as {name}-unsent."
+    return Problem(
+        id=f"volume/{volume_id(node.id, name)}/outdated",
+        severity=Severity.WARNING,
+        kind="volume",
+        name=on_host(hostname, name),
+        title=f"{users} an outdated copy of {name} on {hostname}",
+        cause="The data has continued on another host. No task starts on this copy, and nothing backs it up.",
+        remedy=remedy,
+    )

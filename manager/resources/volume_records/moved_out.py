@@ -1,0 +1,134 @@
+"""Decides which volumes and paths have moved out to Docker Compose, and lets go of them. Pure.
+
+1. A node's data has moved out once a container of Docker Compose's project has mounted it, and no service mounts
+   the volume. ``compose down`` alone changes nothing, as the project may come up again.
+2. The swarm then deletes its record. The data is the user's, as before it moved in, so no backup, failover or
+   drain touches it, and a later ``compose up`` finds it like any data that was there before the swarm.
+3. The data that has moved out may be an outdated copy, as its host may have failed over before the leader heard of
+   Docker Compose. The swarm forgets that copy, and so never renames it. If no task has used the volume since the
+   failover, the record is deleted too, and what the failover has restored becomes the outdated copy. Otherwise
+   the swarm keeps its volume, which has writes of its own.
+4. A volume with a synchronous standby keeps its record, as only the swarm can mount it.
+5. The volume of an image's ``VOLUME`` moves out only while a container still mounts it. Without its record, no
+   task would find it again, such as the first task of a profile that was not active when the project moved in.
+"""
+
+from collections.abc import Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Node, Service, Volume
+from pyswarm.common.types.volume import ForeignUse
+from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import release_volume
+from pyswarm.manager.resources.volume_records.groups import next_task
+from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
+from pyswarm.manager.resources.volume_records.locations import is_of_project
+from pyswarm.manager.resources.volume_records.mounts import named_volumes
+from pyswarm.manager.resources.volume_records.outdated import (
+    as_volume,
+    forget_copy,
+    forget_given_up,
+    given_up_on,
+    outdated_copies,
+    outdated_on,
+    removed_volumes,
+    with_own_copy,
+)
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+
+#: ``compose up`` records data before it creates the services. It stores its lock within this time.
+NEW_RECORD_TIME = timedelta(seconds=10)
+
+
+class NodeData(NamedTuple):
+    """What a node has under a volume's name: the volume itself, or a copy that is outdated or was given up."""
+
+    node_id: str
+    volume: Volume
+
+
+def reports_foreign_use(node: Node) -> bool:
+    """Whether the node's release can say who else uses its volumes."""
+    return read_by(node.description) >= features.MOVED_OUT_VOLUMES
+
+
+def unmounted_data(view: View) -> list[NodeData]:
+    """Returns the data on all nodes that would move out if Docker Compose mounted it."""
+    found = [NodeData(volume.node_id, volume) for volume in view.volumes.values() if not volume.is_on_drbd]
+    found += [NodeData(copy.node_id, volume) for volume, copy in outdated_copies(view)]
+    for removed in removed_volumes(view):
+        if removed.given_up_on:
+            found.append(NodeData(removed.given_up_on, as_volume(removed)))
+    return [data for data in found if can_move_out(view, data.volume)]
+
+
+def can_move_out(view: View, volume: Volume) -> bool:
+    """Whether services have kept data in the volume, and no service mounts it now, not even a stopped one."""
+    if not volume.claims:
+        return False
+    slots = {1, *(claim.slot for claim in volume.claims)}
+    for service in _possible_users(view, volume):
+        for slot in slots:
+            task = next_task(service, slot)
+            if volume.spec.image_mount is not None:
+                task = with_image_volumes([volume], task)
+            if any(mounted.name == volume.spec.name for mounted in named_volumes(task)):
+                return False
+    return True
+
+
+def _possible_users(view: View, volume: Volume) -> Iterator[Service]:
+    """Yields the services that have claimed the volume, and then all services of their projects."""
+    for claim in volume.claims:
+        if (service := view.services.by_name(claim.service_name)) is not None:
+            yield service
+    for service in view.services.values():
+        if is_of_project(volume, service.spec.labels.get(STACK_LABEL, "")):
+            yield service
+
+
+def is_used_by_compose(volume: Volume, uses: Mapping[str, ForeignUse]) -> bool:
+    """Whether a node reports that the volume's own project has mounted the volume with Docker Compose."""
+    use = uses.get(volume.spec.name, ForeignUse())
+    if volume.spec.image_mount is not None and not use.containers:
+        return False  # Docker Compose finds an anonymous volume only through its container
+    return any(is_of_project(volume, project) for project in use.compose_projects)
+
+
+def record_to_release(view: View, data: NodeData) -> Volume | None:
+    """Returns the record that is deleted when this data has moved out, if any is."""
+    record = view.volumes.get(data.volume.id)
+    if record is None or record.is_on_drbd or data.node_id not in (record.node_id, record.last_used_on):
+        return None
+    return record
+
+
+def must_wait(view: View, record: Volume, now: datetime) -> bool:
+    """Whether the record has to stay for now: a task still stops, or a command may be about to deploy the project,
+    as ``compose up --move-in`` does while Docker Compose's containers run."""
+    if tasks_using(view, record) or abs(now - record.created_at) < NEW_RECORD_TIME:
+        return True
+    return any(lock.expires_at > now and is_of_project(record, lock.id) for lock in view.project_locks.values())
+
+
+def forget_copies(tx: Transaction, data: NodeData) -> None:
+    """Forgets that the node's data is outdated, or was given up."""
+    name = data.volume.spec.name
+    for volume, copy in outdated_on(tx.view, data.node_id, name):
+        forget_copy(tx, volume.uid, copy)
+    while (removed := given_up_on(tx.view, data.node_id, name)) is not None:
+        forget_given_up(tx, removed)
+
+
+def release(tx: Transaction, record_id: str, data: NodeData) -> None:
+    """Deletes the record that ``record_to_release`` has returned for this data."""
+    record = tx.view.volumes.find(record_id)
+    if record.node_id != data.node_id:
+        tx.update(replace(record, outdated=with_own_copy(tx, record)))
+    release_volume(tx, record.node_id, record.spec.name)

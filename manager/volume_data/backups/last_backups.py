@@ -1,0 +1,23 @@
+"""Keeps the last backups of a volume whose record is deleted although nobody has deleted its data. Pure."""
+
+from msgspec.structs import replace
+
+from pyswarm.manager.consensus.state import Transaction
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.sets import SetIndex
+
+
+def keep_last_backups(tx: Transaction, volume_id: str) -> None:
+    """Keeps the volume's newest backup from expiring with the volume, and also its backup in the newest set, which
+    alone fits the backups of the other members."""
+    view = tx.view
+    volume = view.volumes.get(volume_id)
+    if volume is None:
+        return
+    backups = [copy.backup for copy in copies_of(view, volume) if copy.backup is not None]
+    in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
+    for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
+        if kept.expires_with_volume:
+            for copy in records.all_copies(view, kept):
+                tx.update(replace(copy, is_default=False, is_for_deployment=False, expires_at=None))
