@@ -105,3 +105,7 @@ PROJECT_BACKUPS: Final = 5
 #: Nodes remember which volumes and paths Docker Compose has mounted, so that the swarm can let go of them. A
 #: volume remembers where it was last used.
 MOVED_OUT_VOLUMES: Final = 6
+#: The leader keeps a service that has moved in on the node where clients expect its ports.
+PORT_HOSTS: Final = 6
+#: Nodes compare the files of recorded paths, and write the edits that a user sends to them.
+PATH_EDITS: Final = 6

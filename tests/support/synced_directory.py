@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from pyswarm.agent.volumes.backups.jobs import unpack
+from pyswarm.agent.volumes.paths.inspection import Files
 from pyswarm.agent.volumes.sync.jobs import compare, write
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.deploy.storage.directories import baseline as rules
@@ -62,7 +63,7 @@ class SyncedDirectory:
         shutil.rmtree(self._received, ignore_errors=True)
         self._received.mkdir()
         asyncio.run(unpack(pieces(), self._received))
-        return asyncio.run(write(self.volume, self._received))
+        return asyncio.run(write(Files(self.volume), self._received))
 
     def up(self, contents: dict[str, str], *, resend: bool = False) -> rules.Decision:
         """Writes these files on the client, and does all steps."""
@@ -79,4 +80,4 @@ class SyncedDirectory:
         return {str(path.relative_to(self.volume)): path.read_text() for path in found}
 
     def _compare(self, expected: Expected) -> Differences:
-        return unpacked(asyncio.run(compare(self.volume, packed(expected))), Differences)
+        return unpacked(asyncio.run(compare(Files(self.volume), packed(expected))), Differences)

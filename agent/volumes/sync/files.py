@@ -1,10 +1,15 @@
-"""Compares and updates the files of a volume: ``python -m pyswarm.agent.volumes.sync.files VOLUME [RECEIVED]``.
+"""Compares and updates the files of a volume or of a host's path:
+``python -m pyswarm.agent.volumes.sync.files KIND VOLUME [RECEIVED]``.
+
+KIND is ``volume``, ``directory`` or ``file``. The last two are paths of the host, whose files keep their modes.
+The only name of a ``file`` is the empty one.
 
 Without RECEIVED it reads an ``Expected`` from standard input, after four bytes with its length. With it, that
 directory has one, and the files to write if the volume is as expected. It prints the ``Differences``, or exits
 with 1 and one line on standard error.
 
-Neither the names nor the volume's links are trusted, so this process makes VOLUME its root first.
+Neither the names nor the volume's links are trusted, so this process makes VOLUME its root first, or the
+directory above a ``file``.
 """
 
 import ctypes
@@ -82,14 +87,14 @@ def _opened(name: str, received: int) -> BinaryIO:
     return open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=received), "rb")
 
 
-def _write(names: list[bytes], received: int) -> None:
+def _write(names: list[bytes], received: int, *, keeps_modes: bool) -> None:
     shutil.rmtree(_COPIES, ignore_errors=True)
     os.mkdir(_COPIES, 0o700)
     try:
         copies = [_copy(str(position), received) for position in range(len(names))]
         _flush()
         for name, copy in zip(names, copies, strict=True):
-            _put(b"/" + name, *copy)
+            _put(b"/" + name, *copy, keeps_mode=keeps_modes)
     finally:
         shutil.rmtree(_COPIES, ignore_errors=True)
 
@@ -116,41 +121,60 @@ def _copy(name: str, received: int) -> tuple[bytes, os.stat_result]:
     return copy, status
 
 
-def _put(path: bytes, copy: bytes, status: os.stat_result) -> None:
+def _put(path: bytes, copy: bytes, status: os.stat_result, *, keeps_mode: bool) -> None:
     # The client's user means nothing here, and an entrypoint may have given the files to its own.
     present = _status(path)
     owner = present or os.stat(os.path.dirname(path))
     os.chown(copy, owner.st_uid, owner.st_gid, follow_symlinks=False)
     if not stat.S_ISLNK(status.st_mode):
-        os.chmod(copy, stat.S_IMODE(status.st_mode))
+        # A clone has the modes that git gives it, which would open a file of passwords to all users of the host.
+        has_own_mode = keeps_mode and present is not None and stat.S_ISREG(present.st_mode)
+        os.chmod(copy, stat.S_IMODE(owner.st_mode if has_own_mode else status.st_mode))
     os.utime(copy, ns=(status.st_mtime_ns, status.st_mtime_ns), follow_symlinks=False)
     if present is not None and stat.S_ISDIR(status.st_mode):
         os.unlink(path)
     os.rename(copy, path)
 
 
-def _compare_and_write(received: int | None) -> Differences:
+def _read_expected(received: int | None) -> Expected:
     if received is None:
-        expected = unpacked(sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(4))), Expected)
-    else:
-        with _opened(EXPECTED_NAME, received) as file:
-            expected = unpacked(file.read(), Expected)
+        return unpacked(sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(4))), Expected)
+    with _opened(EXPECTED_NAME, received) as file:
+        return unpacked(file.read(), Expected)
+
+
+def _compare_and_write(expected: Expected, received: int | None, *, keeps_modes: bool) -> Differences:
     found = _differences(expected)
     if received is not None and not found.digests:
-        _write(expected.sent, received)
+        _write(expected.sent, received, keeps_modes=keeps_modes)
     return found
 
 
-def main(volume: str, received: str = "") -> str | None:
+def _compare_and_write_file(name: bytes, expected: Expected, received: int | None) -> Differences:
+    """Works on the file ``name`` alone, as the other files in its directory are not the swarm's."""
+    if any(expected.digests) or any(expected.sent):
+        raise InvalidArgument("the path is a file, and no directory")
+    digests = {name: expected.digests[b""]} if expected.digests else {}
+    of_file = Expected(digests, [name] if expected.sent else [], expected.since_s)
+    found = _compare_and_write(of_file, received, keeps_modes=True)
+    return Differences({b"": found.digests[name]} if found.digests else {}, {b""} if found.modified else set())
+
+
+def main(kind: str, volume: str, received: str = "") -> str | None:
     """Does the work, and returns why that failed."""
     resource.setrlimit(resource.RLIMIT_AS, (_MAX_MEMORY_BYTES, _MAX_MEMORY_BYTES))
     descriptor = os.open(received, os.O_RDONLY | os.O_DIRECTORY) if received else None
     # A module that is imported later would be looked for among the volume's files.
     sys.meta_path.clear()
-    os.chroot(volume)
+    os.chroot(os.path.dirname(volume) if kind == "file" else volume)
     os.chdir("/")
     try:
-        sys.stdout.buffer.write(packed(_compare_and_write(descriptor)))
+        expected = _read_expected(descriptor)
+        if kind == "file":
+            found = _compare_and_write_file(os.fsencode(os.path.basename(volume)), expected, descriptor)
+        else:
+            found = _compare_and_write(expected, descriptor, keeps_modes=kind == "directory")
+        sys.stdout.buffer.write(packed(found))
     except InvalidArgument as exc:
         return str(exc)
     except OSError as exc:

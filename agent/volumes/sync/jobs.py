@@ -10,11 +10,14 @@ from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
+from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.staging import key_of
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import output_of, started
 from pyswarm.common.types.baseline import FilesQuery, SyncOrder
 from pyswarm.common.volumes.file_digests import Differences, unpacked
+from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import VOLUME_NAME
 from pyswarm.proto import jobs as actions
 from pyswarm.proto import queries
@@ -37,9 +40,16 @@ class SyncJobs:
         handlers.register(queries.COMPARE_FILES, self._compare)
 
     async def _compare(self, query: FilesQuery) -> bytes:
-        return await compare(await self._volumes.directory(query.volume), query.expected)
+        return await compare(await self._files(query.volume), query.expected)
+
+    async def _files(self, name: str) -> Files:
+        """Returns the files of a volume or a path. Raises FailedPrecondition for a path that is left out."""
+        return await self._volumes.files(name) if is_path(name) else Files(await self._volumes.directory(name))
 
     def _received(self, order: SyncOrder) -> Path:
+        if is_path(order.volume):
+            # No volume's name begins with a dot.
+            return self._volumes.store.directory / "sync" / f".{key_of(order.volume)}"
         if not VOLUME_NAME.fullmatch(order.volume):
             raise InvalidArgument("the order names no volume")
         return self._volumes.store.directory / "sync" / order.volume
@@ -60,9 +70,9 @@ class SyncJobs:
 
     async def _write(self, job: Job[SyncOrder]) -> bytes:
         order = job.request
-        volume = await self._volumes.directory(order.volume)
-        is_written = await write(volume, self._received(order))
-        await flush(volume)
+        files = await self._files(order.volume)
+        is_written = await write(files, self._received(order))
+        await flush(files.path.parent if files.is_file else files.path)
         await self._discard(job)
         return b"" if is_written else b"changed"
 
@@ -70,16 +80,22 @@ class SyncJobs:
         await output_of(["rm", "-rf", "--one-file-system", "--", self._received(job.request)])
 
 
-async def compare(volume: Path, expected: bytes) -> bytes:
-    """The packed ``Differences`` of a directory from a packed ``Expected``. Raises ProgramFailed."""
-    async with started([*_PROGRAM, volume], stdin=PIPE) as program:
+async def compare(files: Files, expected: bytes) -> bytes:
+    """The packed ``Differences`` of the files from a packed ``Expected``. Raises ProgramFailed."""
+    async with started([*_PROGRAM, _kind_of(files), files.path], stdin=PIPE) as program:
         await program.write(len(expected).to_bytes(4) + expected)
         return await program.stdout.read()
 
 
-async def write(volume: Path, received: Path) -> bool:
+async def write(files: Files, received: Path) -> bool:
     """Writes the files of an unpacked archive. Returns False, and writes nothing, if the volume is not as the
     archive expects. Raises ProgramFailed."""
-    async with started([*_PROGRAM, volume, received]) as program:
+    async with started([*_PROGRAM, _kind_of(files), files.path, received]) as program:
         found = await program.stdout.read()
     return not unpacked(found, Differences).digests
+
+
+def _kind_of(files: Files) -> str:
+    if files.is_file:
+        return "file"
+    return "directory" if files.is_host_path else "volume"

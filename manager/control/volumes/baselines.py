@@ -1,7 +1,7 @@
 """Keeps the baselines of volumes that stand for directories, and has their nodes compare and update them.
 
 The client decides what is sent (``cli/deploy/storage/directories/baseline.py``). Whoever may deploy a stack can
-write to its volumes in any case.
+write to its volumes in any case. A host's path, given as ``HOST:/PATH``, needs the permission to mount it.
 """
 
 from msgspec.structs import replace
@@ -9,12 +9,14 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, UpdateOutOfSequence
+from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, BaselineInfo, FilesQuery
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
-from pyswarm.manager.access.users import callers_view
+from pyswarm.common.volumes.names import is_path, split_ref
+from pyswarm.manager.access.users import callers_view, require_bind, require_caller
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
@@ -49,7 +51,8 @@ class Baselines:
         volume = _volume(view, request.name)
         baseline, node = view.baselines.get(volume.uid), view.nodes.get(volume.node_id)
         running, epoch = steps.running_on(view, volume.id), volume.replication.epoch
-        is_old_node = node is not None and read_by(node.description) < features.BASELINES
+        needed_format = features.PATH_EDITS if is_path(volume.spec.name) else features.BASELINES
+        is_old_node = node is not None and read_by(node.description) < needed_format
         info = BaselineInfo(
             hostname=hostname_of(view, volume),
             version=baseline.version.index if baseline else 0,
@@ -90,12 +93,16 @@ class Baselines:
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
 
 
-def _volume(view: View, name: str) -> Volume:
-    named = callers_view(view).volumes.named(name)
+def _volume(view: View, ref: str) -> Volume:
+    """Returns the volume of that name, or the record of ``HOST:/PATH``."""
+    hostname, name = split_ref(ref)
+    if is_path(name):
+        require_bind(require_caller(view, ORIGIN.get()))
+    named = [one for one in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, one))]
     found = [one for one in named if one.spec.name == name and one.uid and not one.restore.is_incomplete]
     found = [one for one in found if one.claims] or found
     if not found:
-        raise NotFound(f"get {excerpt(name)}: no such volume")
+        raise NotFound(f"get {excerpt(ref)}: no such volume")
     if len(found) > 1:
         hosts = ", ".join(sorted(hostname_of(view, one) for one in found))
         raise FailedPrecondition(f"volume {name} exists on several hosts: {hosts}")

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from pyswarm.common.types import Volume
 from pyswarm.common.types.baseline import SyncOrder
 from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.operations import steps
@@ -31,7 +32,7 @@ class _Data(msgspec.Struct, frozen=True):
 
 def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
     """Stores the operation. The gateway at ``sender`` sends the archive."""
-    name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
+    name = on_host(hostname_of(tx.view, volume), volume.spec.name)
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels, volumes=(volume.id,))
     return steps.begin(tx, spec, _Data(volume.node_id, volume.spec.name, sender), _RECEIVING)
 
