@@ -6,6 +6,8 @@ from collections.abc import Mapping
 STACK_LABEL = "com.docker.stack.namespace"
 #: On a service of a Compose project: the constraint that ``compose up`` has added for its data.
 HOST_LABEL = "pyswarm.compose.host"
+#: On a service that has moved in from Docker Compose: the ID of the node on which clients expect its ports.
+PORT_HOST_LABEL = "pyswarm.compose.port-host"
 #: On a container of a Compose project: ``cache`` lets the data in its image's volumes go with it.
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"
 #: On a volume that was made for a ``VOLUME`` of an image, and on its mount in a task: its path.

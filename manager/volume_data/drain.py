@@ -17,6 +17,7 @@ from pyswarm.manager.resources.volume_records.groups import Group, Groups, group
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import copy, records, redundancy
 from pyswarm.manager.volume_data.operations import move, steps
+from pyswarm.manager.volume_data.operations.port_moves import move_port_hosts
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
 from pyswarm.manager.volume_data.operations.targets import best_target, name_of_node, require_movable
 
@@ -88,6 +89,7 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
             op = replace(op, warnings=(*op.warnings, warning))
     elif (batch := _next_batch(tx.view, drain.node_id)) is not None:
         return steps.advanced(op, COPYING, replace(drain, move_id=copy.begin(tx, batch, parent=op.id).id))
+    op = replace(op, warnings=(*op.warnings, *move_port_hosts(tx, drain.node_id)))
     node = tx.view.nodes.find(drain.node_id)
     tx.update(replace(node, spec=replace(node.spec, availability=NodeAvailability.DRAIN)))
     return steps.completed(op)

@@ -6,7 +6,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from pyswarm.common.docker.host_paths import why_left_out
-from pyswarm.common.docker.labels import HOST_LABEL, IMAGE_VOLUMES_LABEL, PORTS_ALLOW_LABEL, PROTECTION_LABELS
+from pyswarm.common.docker.labels import (
+    HOST_LABEL,
+    IMAGE_VOLUMES_LABEL,
+    PORT_HOST_LABEL,
+    PORTS_ALLOW_LABEL,
+    PROTECTION_LABELS,
+)
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import labels_of
@@ -36,6 +42,13 @@ def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     names = {use.path: use.name for use in file_uses(new) if is_credential(use) and use.path in paths}
     uses = zip(old.secrets, file_uses(old), strict=False)
     return _with_container(spec, secrets=tuple(replace(r, secret_name=names.get(u.path, u.name)) for r, u in uses))
+
+
+def with_port_host(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Returns the spec with the port host of ``present``, which a failover may have changed since."""
+    if PORT_HOST_LABEL not in present.labels:
+        return spec
+    return replace(spec, labels={**spec.labels, PORT_HOST_LABEL: present.labels[PORT_HOST_LABEL]})
 
 
 def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> ServiceSpec:

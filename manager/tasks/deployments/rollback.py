@@ -121,6 +121,7 @@ def _wanted(
     if present is None:
         return spec
     spec = kept.with_data(kept.with_protection(spec, present), present, goes_back=with_data)
+    spec = kept.with_port_host(spec, present)
     return spec if with_data else kept.with_credentials(spec, present)
 
 

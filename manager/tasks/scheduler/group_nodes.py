@@ -4,7 +4,7 @@ keeps its other tasks there. Pure."""
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
-from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.docker.labels import PORT_HOST_LABEL, PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, Volume
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
@@ -14,13 +14,17 @@ from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.tasks.scheduler.filters import Filter
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
+from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 
 
 class GroupNodes:
     """Lasts for one round of planning. From then on, the group's volumes say where it is."""
 
-    def __init__(self, groups: Groups | None = None) -> None:
+    def __init__(
+        self, groups: Groups | None = None, find_node: Callable[[str], Node | None] = lambda _node_id: None
+    ) -> None:
         self._groups = groups or Groups()
+        self._find_node = find_node
         #: By a group's first slot: the node that was chosen, or why there is none.
         self._chosen: dict[Slot, str] = {}
         self._errors: dict[Slot, str] = {}
@@ -36,9 +40,18 @@ class GroupNodes:
     def _has_proxies(self, task: Task) -> bool:
         return PROJECT_LABEL in task.service_labels and task.service_id in self._groups.proxied
 
+    def port_host(self, task: Task) -> Node | None:
+        """Returns the node on which the task stays for its ports or those of its group, if there is one."""
+        group = self.group_of(task)
+        if group is None and PORT_HOST_LABEL in task.service_labels:
+            group = self._groups.of_slot(Slot(task.service_id, task.slot))
+        return None if group is None else port_host_of(group, self._find_node)
+
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """The node of the task's group; an empty set if the volumes that it needs are on several; None if it has
-        none yet."""
+        """The node of the task's group, or its port host; an empty set if the volumes that it needs are on
+        several; None if it has none yet."""
+        if (port_host := self.port_host(task)) is not None:
+            return frozenset([port_host.id])
         if (group := self.group_of(task)) is None:
             return None
         if nodes := frozenset(volume.node_id for volume in self._needed(Slot(task.service_id, task.slot))):
@@ -55,7 +68,10 @@ class GroupNodes:
         proxies = (slot for slot in group.slots if is_proxy(group.services[slot.service_id]))
         volumes = [volume for slot in proxies for volume in self._needed(slot)] or group.volumes
         counts = Counter(volume.node_id for volume in volumes)
-        return max(sorted(counts), key=counts.__getitem__) if counts else self._chosen.get(group.slots[0], "")
+        if counts:
+            return max(sorted(counts), key=counts.__getitem__)
+        port_host = port_host_of(group, self._find_node)
+        return self._chosen.get(group.slots[0], "") if port_host is None else port_host.id
 
     def proxy_nodes(self, group: Group, cluster: ClusterLoad) -> set[str]:
         """The nodes on which the group's proxies run, or else the services behind them."""

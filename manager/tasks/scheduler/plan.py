@@ -26,7 +26,7 @@ from pyswarm.common.types.node import GenericResource
 from pyswarm.manager.consensus.state.taskhistory import TAKES_ROOM
 from pyswarm.manager.resources.allocator.transports import transports_of
 from pyswarm.manager.resources.volume_records.groups import Group, Slot
-from pyswarm.manager.resources.volume_records.index import VolumeIndex
+from pyswarm.manager.resources.volume_records.index import VolumeIndex, why_closed
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.tasks.scheduler.choose import Chooser, IndexChooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters, ReadyFilter, count, explain, explain_all
@@ -37,6 +37,9 @@ from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, on_networks, requirements_of
 from pyswarm.manager.tasks.scheduler.spread import levels_of
+
+_HAS_DATA = "the data of its volumes is on this node"
+_HAS_PORTS = "clients expect its ports on this node"
 
 
 class Snapshot:
@@ -73,10 +76,15 @@ class Snapshot:
         return self.groups.nodes_for(task) if nodes is None else nodes
 
     def data_reason(self, task: Task) -> str:
-        """Says which data keeps the task on a node; empty if none does."""
+        """Says which data or ports keep the task on a node; empty if none do."""
         find, group = self.cluster.find, self.groups.group_of(task)
-        if (own := self.volumes.reason(task, find)) or group is None or not group.volumes:
+        if own := self.volumes.reason(task, find):
             return own
+        if (node := self.groups.port_host(task)) is not None:
+            reason = f"it stays on {node.description.hostname} for ports that answer only there"
+            return f"{reason}, and that node is {why_closed(node)}" if why_closed(node) else reason
+        if group is None or not group.volumes:
+            return ""
         return self.groups.reason(task, find) + self.volumes.remedy(group.volumes, find)
 
     def filters_for(self, group: Group) -> GroupFilters:
@@ -211,7 +219,8 @@ def _place_alike(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
             continue
         nodes = snapshot.nodes_for(task)
         if nodes is not None:
-            yield _follow_data(task, snapshot.requirements_of(task, nodes), snapshot)
+            why = _HAS_DATA if snapshot.groups.port_host(task) is None else _HAS_PORTS
+            yield _follow_data(task, snapshot.requirements_of(task, nodes), snapshot, why)
             continue
         if (group := snapshot.groups.group_of(task)) is not None:
             yield _lead_group(task, group, snapshot, now_s)
@@ -320,7 +329,7 @@ def _follow_data(
     task: Task,
     requirements: TaskRequirements,
     snapshot: Snapshot,
-    why: str = "the data of its volumes is on this node",
+    why: str,
 ) -> TaskPlacement | None:
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:

@@ -220,7 +220,7 @@ def _removed(cluster: Cluster) -> tuple[object, ...]:
 
 
 def _groups_in(view: View) -> GroupNodes:
-    return GroupNodes(Groups(view.services.values(), view.volumes.values()))
+    return GroupNodes(Groups(view.services.values(), view.volumes.values()), view.nodes.get)
 
 
 def templated_in(view: View) -> Iterator[FileKey]:

@@ -68,6 +68,8 @@ def why_task(task: Task, snapshot: Snapshot) -> TaskDiagnosis:
     loads: Iterable[NodeLoad] = snapshot.cluster.loads.values()
     if task.node_id:
         loads = [load for load in loads if load.node.id == task.node_id]
+    elif (port_host := snapshot.groups.port_host(task)) is not None:
+        loads = [load for load in loads if load.node.id == port_host.id]
     found = _ruled_out(NodeFilters(snapshot.requirements_of(task, nodes), snapshot.policy), loads)
     if found is None:
         return _simply(task, _SOON)

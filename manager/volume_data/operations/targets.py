@@ -58,7 +58,7 @@ class Capacity:
 
     def schedule(self, tasks: Iterable[Task], groups: Groups, now_s: float) -> list[TaskPlacement]:
         """Places tasks without data as the scheduler does, and counts them."""
-        self._snapshot.groups = GroupNodes(groups)
+        self._snapshot.groups = GroupNodes(groups, self._view.nodes.get)
         placements = [each for each in plan_placements(tasks, self._snapshot, now_s) if each is not None]
         self._taken += [(each.task, each.node_id) for each in placements if each.node_id]
         return placements

@@ -7,6 +7,7 @@ the groups what is left. Each host is planned by itself, as if no other one were
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
+from ipaddress import ip_address
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -29,6 +30,7 @@ from pyswarm.manager.tasks.images.holders import holders, is_local
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
+from pyswarm.manager.volume_data.operations.port_moves import is_held_on, labelled_groups, new_port_host
 from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
@@ -113,10 +115,15 @@ class LossPlanner:
         quorum = self._quorum()
         with self._planner.without(node_id):
             groups = list(filter(self._moves, self._planner.groups_on(node_id)))
-            stateless = self._stateless({slot for group in groups for slot in group.slots})
+            labelled = labelled_groups(self._view, self._planner.groups, node_id)
+            held = [group for group in labelled if is_held_on(self._view, group, node_id)]
+            stateless = self._stateless({slot for group in (*groups, *held) for slot in group.slots})
             # A group with a standby has one node to go to, so others must not take its room.
             groups.sort(key=lambda group: not any(v.replication.any_standby_id for v in group.volumes))
             planned = [self._planner.plan(group, self._seen_at(node, group)) for group in groups]
+            for group in held:
+                planned.append(self._plan_port_host(group, groups, planned))
+                groups.append(group)
         services = {each.service_id: each for each in (*stateless, *self._stateful(groups, planned))}
         if quorum is not None:
             services = {key: self._without_quorum(each, quorum) for key, each in services.items()}
@@ -133,6 +140,17 @@ class LossPlanner:
             domains=tuple(sorted(name for name, host in self._facts.domain_hosts.items() if host == node_id)),
             needs_upgrade=self._facts.needs_upgrade,
         )
+
+    def _plan_port_host(self, group: Group, others: Sequence[Group], plans: Sequence[GroupPlan]) -> GroupPlan:
+        """Plans for a group that has no volumes, and stays on the host for its ports. ``plans`` are those of the
+        ``others``."""
+        placed = [(other, plan.node_id) for other, plan in zip(others, plans, strict=True)]
+        capacity, service_ids = self._planner.capacity, tuple(group.services)
+        target = new_port_host(self._view, group, self._lost_id, capacity, placed, self._unfit_for_group)
+        if isinstance(target, Problem):
+            return GroupPlan(service_ids=service_ids, problem=target)
+        capacity.take(group, target.id)
+        return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
     def _moves(self, group: Group) -> bool:
         """Global services and those that are placed freely do not take their data along."""
@@ -357,9 +375,23 @@ class LossPlanner:
                 m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)
             ]:
                 yield f"the files in {abridged(written)} stay behind"
-            if ports := [
-                str(p.published_port)
-                for p in service.endpoint.ports
-                if p.publish_mode == "host" and p.published_port
-            ]:
-                yield f"port {abridged(ports)} is then on another host's address"
+            yield from _port_notes(service, name_of_node(self._view, self._lost_id))
+
+
+def _port_notes(service: Service, hostname: str) -> Iterator[str]:
+    """Yields what becomes of the ports that answer only on the host of the service's task."""
+    on_loopback, others = [], []
+    for port in service.endpoint.ports:
+        if port.publish_mode != "host" or not port.published_port:
+            continue
+        if port.host_ip and ip_address(port.host_ip).is_loopback:
+            address = f"[{port.host_ip}]" if ":" in port.host_ip else port.host_ip
+            on_loopback.append(f"{address}:{port.published_port}")
+        else:
+            others.append(str(port.published_port))
+    if on_loopback:
+        yield f"port {abridged(on_loopback)} then answers only on the new host, and not for programs on {hostname}"
+    if others:
+        yield f"port {abridged(others)} is then on another host's address"
+    if any(network.target == "host" for network in service.spec.task_template.networks):
+        yield "it uses the host's network, so its ports are then on another host's address"

@@ -65,7 +65,9 @@ def described(view: View, plan: HostLossPlan) -> HostLossPlan:
 
 def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
     problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
-    if service.outcome is Outcome.FAILOVER:
+    if service.outcome is Outcome.FAILOVER and not service.volumes:
+        text = f"{'is stopped, and next starts' if service.is_idle else 'continues'} on {hosts} after a failover"
+    elif service.outcome is Outcome.FAILOVER:
         volumes = [
             each for group in plan.groups if service.service_id in group.service_ids for each in group.volumes
         ]
@@ -249,7 +251,7 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
 
 def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
     """The commands of release 0.3. A recovery is refused while a standby is left."""
-    standbys = [group.volumes[0] for group in groups if all(each.source == "standby" for each in group.volumes)]
+    standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
     failovers = tuple(_command("volume", "failover", f"{ref}/{each.name}") for each in standbys[:_MAX_NAMED])
     return failovers or (_command("backup", "recover", ref),)
 

@@ -25,6 +25,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import records, restore
 from pyswarm.manager.volume_data.operations import failover, steps
 from pyswarm.manager.volume_data.operations.path_targets import making_room
+from pyswarm.manager.volume_data.operations.port_moves import set_port_host
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
 from pyswarm.manager.volume_data.recovery.caches import start_empty
 
@@ -60,6 +61,10 @@ def token_of(plan: HostLossPlan) -> str:
         for volume in group.volumes
         if group.problem is None
     )
+    # A group without volumes stays on the node for its ports.
+    moves += sorted(
+        (group.service_ids[0], "ports", "", group.node_id, False) for group in plan.groups if not group.volumes
+    )
     return hashlib.sha256(msgspec.msgpack.encode((plan.node_id, plan.is_down, moves))).hexdigest()[:16]
 
 
@@ -88,13 +93,19 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
         )
     if token not in ("", token_of(plan)):
         raise UpdateOutOfSequence(f"the plan for {plan.hostname} has changed since it was shown: try again")
-    continuing = (each for each in plan.services if each.outcome is Outcome.CONTINUES and each.problem is None)
+    for group in plan.groups:
+        if group.problem is None:
+            set_port_host(tx, group.service_ids, group.node_id)
+    stateless_ids = []
+    for service in plan.services:
+        if service.problem is None and (service.outcome is Outcome.CONTINUES or not service.volumes):
+            stateless_ids.append(service.service_id)
     errors = [f"{each.name} cannot continue" for each in plan.blocked]
     errors += [f"{_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids]
     state = _State(
         node_id=plan.node_id,
         groups=tuple(_Group(plan=group) for group in plan.groups if group.problem is None),
-        stateless_ids=tuple(each.service_id for each in continuing),
+        stateless_ids=tuple(stateless_ids),
         errors=tuple(errors),
     )
     # The node's id locks the node as a volume's id does the volume. A drain of it cannot succeed any more.
@@ -105,11 +116,13 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
 
 
 def _does_more(view: View, plan: HostLossPlan, running: Operation) -> bool:
-    """Whether the plan moves a volume that the running failover has given up, or cannot move any more."""
+    """Whether the plan moves a volume that the running failover has given up, or cannot move any more, or
+    gives a service another port host."""
     groups = (group.plan for group in steps.data_of(running, _State).groups)
     covered = {each.volume_id for group in groups if not is_gone(view, group.node_id) for each in group.volumes}
     planned = {each.volume_id for group in plan.groups if group.problem is None for each in group.volumes}
-    return plan.is_down and not planned <= covered
+    has_port_hosts_to_change = any(group.problem is None and not group.volumes for group in plan.groups)
+    return plan.is_down and (has_port_hosts_to_change or not planned <= covered)
 
 
 def _service_names(view: View, plan: HostLossPlan) -> list[str]:

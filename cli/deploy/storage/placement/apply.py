@@ -9,7 +9,7 @@ from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage.placement.decide import Decision, Recording
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit, warn
-from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, encode_paths
 from pyswarm.common.text import escaped
 
@@ -29,6 +29,8 @@ def with_placement(stack: Stack, decision: Decision) -> Stack:
             spec = _with_label(spec, HOST_LABEL, decision.pins[name])
         if name in decision.path_uses:
             spec = _with_label(spec, PATHS_LABEL, encode_paths(decision.path_uses[name]))
+        if name in decision.port_hosts:
+            spec = _with_label(spec, PORT_HOST_LABEL, decision.port_hosts[name])
         specs.append(spec)
     return stack._replace(services=specs)
 

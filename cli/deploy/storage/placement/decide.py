@@ -17,7 +17,9 @@ The rules:
 7. A group is pinned to its host by a constraint only for data that the managers cannot follow (``pins.py``): a
    written path without a record, a path that other hosts lack, a shared tmpfs, or any shared volume while a
    manager of release 0.3 may lead.
-8. The same files and the same swarm give the same specs, because a changed constraint restarts a service.
+8. A service that has moved in stays on its server if its ports answer only there, as on 127.0.0.1. A label says so
+   (``port_hosts.py``), and new data of the service is put on that host.
+9. The same files and the same swarm give the same specs, because a changed constraint restarts a service.
 """
 
 from collections import Counter
@@ -45,6 +47,7 @@ from pyswarm.cli.deploy.storage.placement.pins import (
     needs_host,
     needs_pin,
 )
+from pyswarm.cli.deploy.storage.placement.port_hosts import old_manager_notices, port_hosts
 from pyswarm.cli.deploy.storage.placement.required_host import required_host
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
@@ -85,6 +88,8 @@ class Decision:
     partners: dict[str, list[str]] = field(default_factory=dict)
     #: How a service uses recorded paths and network file systems, by path.
     path_uses: dict[str, dict[str, PathUse]] = field(default_factory=dict)
+    #: The ID of the node on which a service stays for its ports.
+    port_hosts: dict[str, str] = field(default_factory=dict)
     seeds: list[Seed] = field(default_factory=list)
     recordings: list[Recording] = field(default_factory=list)
     notices: list[str] = field(default_factory=list)
@@ -93,6 +98,8 @@ class Decision:
 def decide(facts: Facts) -> Decision:
     """Returns what ``up`` does for the project's data. Raises CliError if a service could start without it."""
     decision = Decision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
+    decision.port_hosts = port_hosts(facts)
+    decision.notices += old_manager_notices(facts, decision.port_hosts)
     if not facts.hosts:
         _refuse_groups_that_need_hosts(facts)
         return decision

@@ -48,6 +48,15 @@ class Host(NamedTuple):
         return self.path_states.get(path) in (PathState.MISSING, PathState.EMPTY)
 
 
+class Member(NamedTuple):
+    """A node of the swarm, as far as the choice of a port host depends on it."""
+
+    name: str
+    takes_tasks: bool
+    #: True for a manager whose release does not keep services on their port hosts.
+    is_old_manager: bool
+
+
 class VolumeCopy(NamedTuple):
     """A volume or a recorded path on one node. Several nodes can have a volume of the same name."""
 
@@ -70,6 +79,8 @@ class WantedService(NamedTuple):
     is_sent: bool
     #: True for the job of ``compose run``.
     is_one_off: bool
+    #: True if it has a single task, and ports that answer only on that task's host.
+    has_host_ports: bool
 
     @property
     def claims_data(self) -> bool:
@@ -85,6 +96,8 @@ class DeployedService(NamedTuple):
     #: The services with which its first task had to be placed.
     partners: tuple[str, ...]
     path_uses: Mapping[str, PathUse]
+    #: The ID of the node on which it stays for its ports. Empty if there is none.
+    port_host_id: str
 
 
 class Facts(NamedTuple):
@@ -96,6 +109,10 @@ class Facts(NamedTuple):
     deployed: Mapping[str, DeployedService]
     #: The copies of all volumes and recorded paths in the swarm, by the volume's name or the path.
     copies: Mapping[str, Sequence[VolumeCopy]]
+    #: The ID of the node from which the project has moved in, or is moving in. Empty for any other project.
+    server_id: str = ""
+    #: All nodes by their IDs, if the project has moved in and a service has ports on its host. Empty otherwise.
+    members: Mapping[str, Member] = {}
     #: All nodes, the oldest first. Empty if no group needs a host, or if the managers are too old to list them.
     hosts: Sequence[Host] = ()
     #: The IDs of the nodes that meet a service's own constraints, by the service's name.

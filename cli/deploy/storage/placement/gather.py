@@ -13,15 +13,25 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.storage import Storage
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage.placement.decide import groups_needing_room
-from pyswarm.cli.deploy.storage.placement.facts import DeployedService, Facts, Host, VolumeCopy, WantedService
+from pyswarm.cli.deploy.storage.placement.facts import (
+    DeployedService,
+    Facts,
+    Host,
+    Member,
+    VolumeCopy,
+    WantedService,
+)
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
 from pyswarm.cli.shared.errors import Unsupported
-from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PROJECT_LABEL
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
+from pyswarm.common.docker.labels import HOST_LABEL, ONE_OFF_LABEL, PORT_HOST_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths
+from pyswarm.common.types import NodeDescription
 from pyswarm.common.types import hosts as api
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service, Volume
+    from pyswarm.cli.api.types.objects import Node, Service, Volume
 
 Spec = dict[str, Any]
 
@@ -42,6 +52,7 @@ def gather_facts(
     deployed: Mapping[str, Service],
     skipped: Collection[str],
     volumes: Sequence[Volume],
+    server_id: str,
 ) -> Facts:
     """Returns the facts for a stack. The hosts are asked only about the groups whose placement depends on them."""
     specs = {spec["Name"]: spec for spec in stack.services}
@@ -51,7 +62,10 @@ def gather_facts(
         wanted={name: _wanted_service(spec, is_sent=name not in skipped) for name, spec in specs.items()},
         deployed={name: _deployed_service(service) for name, service in deployed.items()},
         copies=_copies_by_name(volumes),
+        server_id=server_id,
     )
+    if server_id and any(service.has_host_ports for service in facts.wanted.values()):
+        facts = facts._replace(members={node["ID"]: _member(node) for node in client.listed("nodes")})
     facts = _with_hosts(client, facts, specs)
     return _with_room(client, facts, specs)
 
@@ -63,6 +77,32 @@ def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
         network_owner=template.get("Pyswarm", {}).get("NetworkService", ""),
         is_sent=is_sent,
         is_one_off=ONE_OFF_LABEL in spec["Labels"],
+        has_host_ports=_has_one_task(spec) and _answers_only_on_its_host(spec),
+    )
+
+
+def _has_one_task(spec: Spec) -> bool:
+    mode = spec.get("Mode", {})
+    if "Global" in mode or "GlobalJob" in mode:
+        return False
+    replicas: int = mode.get("Replicated", {}).get("Replicas", 1)
+    concurrent_runs: int = mode.get("ReplicatedJob", {}).get("MaxConcurrent", 1)
+    return replicas <= 1 and concurrent_runs <= 1
+
+
+def _answers_only_on_its_host(spec: Spec) -> bool:
+    ports = spec.get("EndpointSpec", {}).get("Ports", ())
+    networks = spec["TaskTemplate"].get("Networks", ())
+    has_host_port = any(port.get("PublishMode") == "host" for port in ports)
+    return has_host_port or any(network["Target"] == "host" for network in networks)
+
+
+def _member(node: Node) -> Member:
+    description = msgspec.convert(node["Description"], NodeDescription)
+    return Member(
+        name=description.hostname or node["ID"],
+        takes_tasks=node["Status"]["State"] == "ready" and node["Spec"]["Availability"] == "active",
+        is_old_manager=node["Spec"]["Role"] == "manager" and read_by(description) < features.PORT_HOSTS,
     )
 
 
@@ -72,6 +112,7 @@ def _deployed_service(service: Service) -> DeployedService:
         pin=labels.get(HOST_LABEL, ""),
         partners=tuple(service["Spec"].get("Pyswarm", {}).get("PlacedWith", ())),
         path_uses=decode_paths(labels.get(PATHS_LABEL, "{}")),
+        port_host_id=labels.get(PORT_HOST_LABEL, ""),
     )
 
 

@@ -7,8 +7,9 @@ Each step narrows the candidates, and refuses the group if none is left:
 3. The host must have the group's volumes. A pin decides between hosts that have volumes of the same names.
 4. The host must have the files at the group's paths. A written path is not created while a silent host may have
    it.
-5. A new service or volume needs a host that takes tasks.
-6. Of several hosts with data, the oldest is taken, so that the choice is the same after ``compose down``. Without
+5. The port host of one of the services is taken, if it is among the remaining hosts.
+6. A new service or volume needs a host that takes tasks.
+7. Of several hosts with data, the oldest is taken, so that the choice is the same after ``compose down``. Without
    data, the host should have a current release, room for the tasks, and the fewest volumes, in that order.
 """
 
@@ -20,6 +21,7 @@ from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, VolumeCopy, hostnames, written_paths
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
 from pyswarm.cli.deploy.storage.placement.pins import needs_host
+from pyswarm.cli.deploy.storage.placement.port_hosts import port_hosts
 from pyswarm.common.types.hosts import PathState
 
 
@@ -60,7 +62,7 @@ def choose_host(
         # An empty directory shows where the user has prepared the path.
         hosts = [host for host in hosts if host.has_empty_directory(path)] or hosts
 
-    available = _available(facts, group, hosts)
+    available = _available(facts, group, _port_host_among(facts, group, hosts) or hosts)
     if filled_paths:
         chosen = available[0]
     else:
@@ -195,6 +197,13 @@ def _with_files(
             group, f"{path} is on {others}, but other data is on {hostnames(hosts)}: copy it, or {CHOOSE_A_HOST}"
         )
     return having
+
+
+def _port_host_among(facts: Facts, group: Group, hosts: Sequence[Host]) -> list[Host]:
+    """Returns those of the hosts on which clients expect the ports of one of the group's services."""
+    by_service = port_hosts(facts)
+    node_ids = {by_service[name] for name in facts.wanted_names(group) if name in by_service}
+    return [host for host in hosts if host.id in node_ids]
 
 
 def _available(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:

@@ -29,12 +29,18 @@ class Placed(NamedTuple):
 
 
 def place_data(
-    client: Client, stack: Stack, storage: Storage, deployed: Mapping[str, Service], skipped: Collection[str] = ()
+    client: Client,
+    stack: Stack,
+    storage: Storage,
+    deployed: Mapping[str, Service],
+    skipped: Collection[str] = (),
+    server_id: str = "",
 ) -> Placed:
     """Returns where the stack's data and services belong, without changing the swarm.
 
     ``deployed`` are the stack's services in the swarm, by name. The ``skipped`` services will be neither created
-    nor updated. Raises CliError if a service would start without its data.
+    nor updated. ``server_id`` is the node from which the project has moved in, if it has. Raises CliError if a
+    service would start without its data.
     """
     if storage.missing:
         raise storage.missing[0]
@@ -42,7 +48,7 @@ def place_data(
     may_use_volumes = bool(storage.groups) or any(is_directory(path) for path in storage.sent)
     volumes = complete_volumes(client) if may_use_volumes else []
 
-    facts = gather_facts(client, stack, storage, deployed, skipped, volumes)
+    facts = gather_facts(client, stack, storage, deployed, skipped, volumes, server_id)
     decision = decide(facts)
 
     seeded = [seed.directory for seed in decision.seeds]

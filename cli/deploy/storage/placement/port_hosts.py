@@ -1,0 +1,46 @@
+"""Says on which node clients expect the ports of each service that has moved in from Docker Compose. Pure.
+
+A port on 127.0.0.1 or another single address, a port of mode ``host``, and ``network_mode: host`` answer only on
+the host of the task. A label names that node, the port host, and the managers keep the service there
+(``manager/tasks/scheduler/port_hosts.py``).
+"""
+
+from pyswarm.cli.deploy.storage.placement.facts import Facts
+
+
+def port_hosts(facts: Facts) -> dict[str, str]:
+    """Returns the ID of each service's port host, by the service's name. Most services have none."""
+    project_node_id = _port_host_of_project(facts)
+    node_ids = {}
+    for name, service in facts.wanted.items():
+        if not service.has_host_ports:
+            continue
+        deployed = facts.deployed.get(name)
+        if deployed is not None and deployed.port_host_id in facts.members:
+            # A failover may have changed it.
+            node_ids[name] = deployed.port_host_id
+        # A service that runs without a port host must not begin to wait for a node that is away.
+        elif project_node_id and (deployed is None or facts.members[project_node_id].takes_tasks):
+            node_ids[name] = project_node_id
+    return node_ids
+
+
+def old_manager_notices(facts: Facts, node_ids: dict[str, str]) -> list[str]:
+    """Returns a notice for each service with a port host, while a manager may lead that ignores the label."""
+    old_managers = sorted(member.name for member in facts.members.values() if member.is_old_manager)
+    if not old_managers:
+        return []
+    notices = []
+    for name, node_id in node_ids.items():
+        hostname = facts.members[node_id].name
+        notices.append(
+            f"{name} stays on {hostname} for its ports only once {', '.join(old_managers)} is upgraded; "
+            f"until then, give it the constraint node.hostname=={hostname}"
+        )
+    return notices
+
+
+def _port_host_of_project(facts: Facts) -> str:
+    """Returns the port host of the project's other services, or else its former server if that is in the swarm."""
+    candidates = [facts.deployed[name].port_host_id for name in sorted(facts.deployed)] + [facts.server_id]
+    return next((node_id for node_id in candidates if node_id in facts.members), "")
