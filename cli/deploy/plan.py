@@ -10,7 +10,7 @@ from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.contents import Contents, compare_contents, file_references
 from pyswarm.cli.deploy.databases import require_one_writer
 from pyswarm.cli.deploy.ownership import is_foreign, orphans
@@ -26,6 +26,13 @@ from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
 from pyswarm.cli.deploy.storage.data_guard.guard import guard_services
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.deploy.storage.directories.edits import Editor, Edits, mounted_volumes
+from pyswarm.cli.deploy.storage.directories.live_copies import LiveCopy, live_copies
+from pyswarm.cli.deploy.storage.directories.live_edits import (
+    LiveEdits,
+    apply_live_edits,
+    plan_live_edits,
+    store_first_states,
+)
 from pyswarm.cli.deploy.storage.directories.seeding import seed_volumes
 from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
 from pyswarm.cli.deploy.storage.moved_volumes import (
@@ -36,6 +43,7 @@ from pyswarm.cli.deploy.storage.moved_volumes import (
 )
 from pyswarm.cli.deploy.storage.placement.apply import record_paths
 from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed
+from pyswarm.cli.deploy.storage.placement.gather import complete_volumes
 from pyswarm.cli.deploy.storage.placement.place import place_data
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
@@ -75,6 +83,8 @@ class Choices(NamedTuple):
     #: The command up to ``up``, for messages.
     command: str = "pyswarm compose up"
     takeover: Takeover | None = None
+    #: The files and directories that ``--send`` names, as the user has written them.
+    sent_paths: tuple[str, ...] = ()
     #: The warnings that the plan of a move has listed already.
     shown_warnings: frozenset[str] = frozenset()
 
@@ -104,11 +114,18 @@ class Plan(NamedTuple):
     is_incomplete: bool
     moves: Mapping[str, Sequence[MovedVolume]] = {}
     recordings: Sequence[Recording] = ()
+    live_edits: Sequence[LiveEdits] = ()
+
+    @property
+    def edited_paths(self) -> list[str]:
+        """The directories and files, such as ``./src``, whose edits are sent."""
+        to_volumes = [edits.directory.portable for edits in self.edits if edits.decision.sent]
+        return to_volumes + [edits.copy.portable for edits in self.live_edits if edits.sent]
 
     @property
     def is_empty(self) -> bool:
         """Whether the swarm matches the files already."""
-        is_sent = any(edits.decision.sent for edits in self.edits)
+        is_sent = bool(self.edited_paths)
         is_recorded = not any(one.new for one in self.recordings)
         return not any(self.steps) and not is_sent and not self.seeds and not self.volumes and is_recorded
 
@@ -141,8 +158,9 @@ class Planner:
         skipped = choices.left_out.union(present if choices.keep_existing else ())
         require_one_writer((spec for spec in translation.stack.services if spec["Name"] not in skipped), present)
         stack, unrouted = with_routes(client, translation.stack)
+        moved_in = project.moved_in or MovedIn({}, {}, (), is_finished=True)
         self._stack, self._seeds, self._notices, self._recordings = place_data(
-            client, stack, translation.storage, present, skipped
+            client, stack, translation.storage, present, skipped, moved_in.node_id
         )
         self._notices += unrouted
         specs = {spec["Name"]: spec for spec in self._stack.services}
@@ -162,6 +180,13 @@ class Planner:
         mounted -= {seed.directory.volume for seed in self._seeds}
         self._directories = [one for name, one in translation.storage.directories.items() if name in mounted]
         self._editor = Editor(client, present, resend=bool(choices.forced), keep=choices.keep_existing)
+        self._live_copies: list[LiveCopy] = []
+        if moved_in.paths:
+            volumes = self._volumes or complete_volumes(client)
+            self._live_copies = live_copies(
+                project.name, moved_in.paths, translation.storage, specs, volumes, self._recordings
+            )
+        self._sent_paths = [translation.storage.paths.absolute(path) for path in choices.sent_paths]
 
     def plan(self) -> Plan:
         """What has to change now."""
@@ -173,6 +198,10 @@ class Planner:
             self._client, stack, self._files, self._requests.keys() & before.services.keys()
         )
         edits = [self._editor.plan(directory) for directory in self._directories]
+        hostnames = [node["Description"]["Hostname"] for node in before.nodes.values()]
+        live_edits = plan_live_edits(
+            self._client, self._live_copies, self._sent_paths, hostnames, self._choices.command
+        )
         reruns = {name: f"new files in {one.directory.portable}" for one in edits for name in one.reruns}
         services = {
             name: change
@@ -196,6 +225,7 @@ class Planner:
         warnings = [
             *notices,
             *(warning for one in edits for warning in one.warnings),
+            *(warning for one in live_edits for warning in one.warnings),
             *unchangeable,
             *self._unresolved(services),
             *self._warnings(networks, left, contents.is_certain),
@@ -203,7 +233,7 @@ class Planner:
         ]
         return Plan(
             before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices, self.moves
-        )._replace(recordings=self._recordings)
+        )._replace(recordings=self._recordings, live_edits=live_edits)
 
     def guard_data(self, plan: Plan) -> list[Rename]:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
@@ -226,11 +256,15 @@ class Planner:
         self._editor.record_new(seed.directory for seed in plan.seeds)
         for edits in plan.edits:
             self._editor.apply(edits)
+        for live_edits in plan.live_edits:
+            apply_live_edits(self._client, live_edits)
         if any(plan.steps):
             self._deployment.apply(plan.steps, lambda spec, _present: plan.services[spec["Name"]].request)
         # The new label restarts the tasks anyway, and so the adoption needs no restart of its own.
         update_volumes(self._client, [change for change in plan.volumes if change.is_adoption])
         connect_others(self._client, self._stack)
+        # This comes last because it reads whole directories, and a project that moves in is down until here.
+        store_first_states(self._client, self._live_copies)
 
     def _steps(
         self,

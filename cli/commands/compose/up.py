@@ -48,6 +48,12 @@ _without_effect = together(
 @click.option("--move-in", is_flag=True, help="Take the project over from Docker Compose, with its data")
 @click.option("--no-backup", is_flag=True, help="Do not back up the data before an image changes or a job runs")
 @click.option("--quiet-build", is_flag=True, help="Suppress the output of builds")
+@click.option(
+    "--send",
+    metavar="PATH",
+    multiple=True,
+    help="Copy an edited file, or a directory's edits, to its live path on a host",
+)
 @click.option("--start-empty", is_flag=True, help="Start empty where --keep-data would take data along")
 @click.option("--wait", is_flag=True, help="Wait for the services, even with --detach")
 @click.option("--wait-timeout", type=click.IntRange(min=0), metavar="SECONDS", help="Fail after waiting this long")
@@ -64,6 +70,7 @@ def up(
     move_in: bool,
     no_backup: bool,
     quiet_build: bool,
+    send: tuple[str, ...],
     start_empty: bool,
     wait: bool,
     wait_timeout: int | None,
@@ -75,7 +82,7 @@ def up(
     from pyswarm.cli.deploy.image_copies import wait_for_copies
     from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
-    from pyswarm.cli.deploy.storage.data_guard import DataChoice
+    from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.storage.image_volumes import kept_with_data
     from pyswarm.cli.deploy.storage.moved_volumes import with_moves
     from pyswarm.cli.deploy.storage.summary import print_protection
@@ -88,6 +95,8 @@ def up(
         raise UsageError("--keep-data and --start-empty are incompatible")
     if build and move_in:
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
+    if send and (move_in or keep_live):
+        raise UsageError("--send needs a path that is live already: use it in a further 'up'")
     waits, bare_command = wait or move_in or bool(keep_live) or not detach, _typed_command(with_own_options=False)
     locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
     with locked as (selection, lock):
@@ -96,7 +105,7 @@ def up(
         answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
         backs_up = not no_backup and choices.takeover is None
-        choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command)
+        choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command, sent_paths=send)
         plan = deploy_project(
             client,
             project,

@@ -41,6 +41,8 @@ class MovedIn(NamedTuple):
     directory: str = ""
     #: The DNS names that the containers had beside those in the files, by service and by the name of the network.
     aliases: Mapping[str, Mapping[str, tuple[str, ...]]] = {}
+    #: The ID of the server's node.
+    node_id: str = ""
 
     def server_path(self, spelling: str) -> str:
         """Returns where the server has a path such as ``./certs``, or an empty text if that is not known."""

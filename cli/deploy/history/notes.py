@@ -33,7 +33,7 @@ def _changes(prefix: str, plan: Plan, renames: Sequence[Rename]) -> Iterator[str
     yield from (f"-{name.removeprefix(prefix)}" for name in sorted(gone - plan.services.keys()))
     yield from (f"{file.kind} {file.spec['Name'].removeprefix(prefix)}" for file in plan.steps.present_files)
     yield from (f"volume {change.volume['Name'].removeprefix(prefix)}" for change in plan.volumes)
-    yield from (f"files in {edits.directory.portable}" for edits in plan.edits if edits.decision.sent)
+    yield from (f"files in {path}" for path in plan.edited_paths)
 
 
 def _keys(change: ServiceChange) -> str:
@@ -47,9 +47,8 @@ def _data_changes(plan: Plan) -> Iterator[str]:
     for name, change in sorted(plan.services.items()):
         if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
             yield f"what the job {name} has done stays"
-    for edits in plan.edits:
-        if edits.decision.sent:
-            yield f"the edits that were sent to {edits.directory.portable} stay"
+    for path in plan.edited_paths:
+        yield f"the edits that were sent to {path} stay"
 
 
 def _commit(directory: Path) -> str:

@@ -20,7 +20,7 @@ from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
 from pyswarm.cli.deploy.move_in.plan import MovePlan, leading_containers
 from pyswarm.cli.deploy.move_in.replacement import loses_mac_address, network_owner_id
 from pyswarm.cli.deploy.move_in.variables import edited_keys, variables_of_new_image
-from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.common.volumes.names import on_host
@@ -158,8 +158,11 @@ def _replica_changes(
 
 
 def _host_changes(plan: MovePlan, key: str, spec: Spec) -> Iterator[str]:
-    """Yields what changes for a service that nothing holds to the server."""
+    """Yields what changes for a service that no data holds to the server."""
     if spec["Name"] in plan.services_with_data or HOST_LABEL in spec["Labels"] or len(plan.found.hosts) == 1:
+        return
+    if PORT_HOST_LABEL in spec["Labels"]:
+        yield f"stays on {plan.found.server.hostname} for its ports, and leaves a lost host by 'node failover'"
         return
     yield f"has no data on {plan.found.server.hostname}, and may run on another host"
     for mount in plan.translation.storage.host_paths:

@@ -67,6 +67,7 @@ class Move(msgspec.Struct, frozen=True):
             copied_paths=self.copied_paths,
             directory=self.directory,
             aliases=self.aliases,
+            node_id=self.node_id,
         )
 
 

@@ -27,7 +27,7 @@ def back_up_before(client: Client, project: str, plan: Plan) -> tuple[str, ...]:
     if not runs_job and not any(change.has_new_image for change in plan.services.values()):
         return ()
     # Whatever else is done to a volume would cancel its backup.
-    uses_volumes = bool(plan.volumes) or any(edits.decision.sent for edits in plan.edits)
+    uses_volumes = bool(plan.volumes or plan.edited_paths)
     return back_up_before_deployment(client, project, until_stored=uses_volumes)
 
 

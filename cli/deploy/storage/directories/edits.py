@@ -222,7 +222,10 @@ def _unsent(directory: Directory, why: str) -> Edits:
 
 
 def _is_data(directory: Directory, baseline: Baseline) -> str:
-    return f"edits in {directory.portable} are not sent: its volume {directory.volume} is data, as {baseline.data}"
+    return (
+        f"edits in {directory.portable} are not sent: its volume {directory.volume} is data, as {baseline.data}; "
+        f"copy a file into it with 'pyswarm compose cp {directory.portable}/FILE SERVICE:PATH'"
+    )
 
 
 def _warnings(directory: Directory, local: Scan, decision: Decision) -> Iterator[str]:

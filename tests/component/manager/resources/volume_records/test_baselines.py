@@ -34,3 +34,20 @@ async def test_a_baseline_belongs_to_its_volume_and_is_replaced_by_one_client_at
         started = (await world.operator("POST", f"{own}/sync?version={version}", "two")).json
         assert (await world.operator("GET", f"/pyswarm/operations/{started['ID']}")).json["Kind"] == "sync"
         assert [(one.id, one.content) for one in world.store.view.baselines.values()] == [(MINE, b'"two"')]
+
+
+async def test_a_path_is_named_with_its_host_and_needs_the_permission_to_mount_it(tmp_path: Path) -> None:
+    async with stack_world(tmp_path) as world:
+        await world.reset()
+        await add_volume_hosts(world)
+
+        def create(tx: Transaction) -> None:
+            for node in tx.view.nodes.values():
+                spec = VolumeSpec(name="/srv/conf", labels=labels(MINE))
+                tx.create(Volume(id=volume_id(node.id, spec.name), spec=spec, node_id=node.id, uid=node.id))
+
+        await world.store.update(create)
+        path = "/pyswarm/volumes/h1%3A%2Fsrv%2Fconf"
+        assert (await world.admin("GET", f"{path}/baseline")).json["Hostname"] == "h1"
+        for method, verb in (("GET", "baseline"), ("POST", "baseline"), ("POST", "compare"), ("POST", "sync")):
+            assert (await world.operator(method, f"{path}/{verb}", "mine")).status == 403

@@ -1,0 +1,168 @@
+"""Finds the live paths of a project that has moved in, and reads this machine's copies of them."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import socket
+import stat
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from pyswarm.cli.composefile.cluster.mounts.paths import is_within
+from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.convert.names import service_name
+from pyswarm.cli.deploy.storage.directories.live_baseline import LocalFile
+from pyswarm.cli.deploy.storage.placement.decide import Recording
+from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, PLACEHOLDERS, digest_of
+from pyswarm.common.volumes.names import is_path, on_host
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Volume
+
+
+class LiveCopy(NamedTuple):
+    """This machine's copy of a ``./directory`` or file that the services use as a path of a host."""
+
+    #: The path as the Compose file spells it, such as ``./conf``.
+    portable: str
+    local_path: str
+    #: The host that has the live path, and the path there. The name is ``HOST`` if any host may have it.
+    hostname: str
+    host_path: str
+    #: The recorded path that is ``host_path`` or contains it. Empty if there is none.
+    record: str
+    #: Whether this ``up`` makes the record.
+    is_new: bool
+    #: The local paths of the project's other live paths, which may lie in this one.
+    other_paths: frozenset[str]
+
+    @property
+    def ref(self) -> str:
+        """The live path in the form ``HOST:/PATH``."""
+        return on_host(self.hostname, self.host_path)
+
+    def is_on(self, hostname: str) -> bool:
+        """Returns whether this machine is that host, and the copy is at the live path itself."""
+        is_same_path = os.path.realpath(self.local_path) == os.path.realpath(self.host_path)
+        return is_same_path and socket.gethostname() == hostname
+
+    def local_path_of(self, name: bytes) -> str:
+        """Returns where this machine has a file of the copy. The empty name is the copy itself."""
+        return os.path.join(self.local_path, os.fsdecode(name)) if name else os.path.realpath(self.local_path)
+
+    def portable_of(self, name: bytes) -> str:
+        """Returns a file of the copy as the user would write it, such as ``./conf/app.conf``."""
+        return posixpath.join(self.portable, os.fsdecode(name)) if name else self.portable
+
+    def name_in_record(self, name: bytes) -> bytes:
+        """Returns a file's name relative to the recorded path, which is how the host knows it."""
+        prefix = os.fsencode(self.host_path.removeprefix(self.record).lstrip("/"))
+        return b"/".join(part for part in (prefix, name) if part)
+
+
+class _Record(NamedTuple):
+    hostname: str
+    path: str
+    is_new: bool
+
+
+def live_copies(
+    project: str,
+    host_paths: Mapping[str, str],
+    storage: Storage,
+    specs: Mapping[str, Mapping[str, Any]],
+    volumes: Sequence[Volume],
+    recordings: Sequence[Recording],
+) -> list[LiveCopy]:
+    """Returns the live paths that one of the services ``specs`` mounts, whether this machine has them or not.
+
+    ``host_paths`` are all live paths of the project, by their spelling. ``volumes`` are those of the swarm, and
+    ``recordings`` those of this ``up``.
+    """
+    local_paths = {portable: storage.paths.absolute(portable) for portable in host_paths}
+    copies = []
+    for portable, host_path in sorted(host_paths.items()):
+        mounts = [mount for mount in storage.host_paths if is_within(mount.path, host_path)]
+        # Inactive services count for the record, as the job of ``compose run`` only visits its service's data.
+        users = {service_name(project, mount.service) for mount in mounts}
+        active_users = sorted(users & specs.keys())
+        if not active_users:
+            continue
+        records = [
+            record for record in _records_of(users, volumes, recordings) if is_within(host_path, record.path)
+        ]
+        pinned_hostname = specs[active_users[0]]["Labels"].get(HOST_LABEL, "").partition("==")[2]
+        no_record = _Record(pinned_hostname or "HOST", "", is_new=False)
+        record = max(records, key=lambda record: (len(record.path), record.is_new), default=no_record)
+        local_path = local_paths[portable]
+        other_paths = frozenset(local_paths.values()) - {local_path}
+        copies.append(
+            LiveCopy(portable, local_path, record.hostname, host_path, record.path, record.is_new, other_paths)
+        )
+    return copies
+
+
+def read_files(copy: LiveCopy) -> dict[bytes, LocalFile]:
+    """Returns the files and links of the copy by name. Raises ValueError if the copy is too large to compare.
+
+    Files that cannot be read are left out, as the user cannot have edited them.
+    """
+    statuses = {}
+    size_bytes = 0
+    for name, status in _walk(copy):
+        statuses[name] = status
+        size_bytes += status.st_size
+        if len(statuses) > MAX_FILES or size_bytes > MAX_BYTES:
+            raise ValueError(f"this copy has more than {MAX_FILES:,} files or {MAX_BYTES // 1024**3} GiB")
+    files = {}
+    for name, status in statuses.items():
+        try:
+            files[name] = LocalFile(digest_of(copy.local_path_of(name), status.st_mode), status.st_ctime)
+        except OSError:
+            continue
+    return files
+
+
+def has_files(copy: LiveCopy) -> bool:
+    """Returns whether the copy has any file in which the user could have made an edit."""
+    return next(_walk(copy), None) is not None
+
+
+def _walk(copy: LiveCopy) -> Iterator[tuple[bytes, os.stat_result]]:
+    """Yields the name and status of each file and link of the copy, without repositories and placeholders."""
+    pending = [b""]
+    while pending:
+        name = pending.pop()
+        path = copy.local_path_of(name)
+        try:
+            status = os.lstat(path)
+            children = os.listdir(os.fsencode(path)) if stat.S_ISDIR(status.st_mode) else []
+        except OSError:
+            continue
+        if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode):
+            yield name, status
+        for child in children:
+            child_name = posixpath.join(name, child)
+            is_ignored = child == b".git" or child in PLACEHOLDERS
+            if not is_ignored and copy.local_path_of(child_name) not in copy.other_paths:
+                pending.append(child_name)
+
+
+def _records_of(
+    users: Collection[str], volumes: Sequence[Volume], recordings: Sequence[Recording]
+) -> list[_Record]:
+    """Returns the recorded paths on the host of these services, with those that this ``up`` records."""
+    own_recordings = [recording for recording in recordings if not recording.services.keys().isdisjoint(users)]
+    # After ``compose down`` the records name no service, and only the placement knows their host.
+    node_ids = {recording.host.id for recording in own_recordings}
+    records = []
+    for volume in volumes:
+        about = volume["Pyswarm"]
+        is_used = any(claim["ServiceName"] in users for claim in about["Claims"])
+        if is_path(volume["Name"]) and (is_used or about["NodeID"] in node_ids):
+            records.append(_Record(about["Hostname"], volume["Name"], is_new=False))
+    for recording in own_recordings:
+        records += [_Record(recording.host.name, path, is_new=True) for path in recording.new]
+    return records

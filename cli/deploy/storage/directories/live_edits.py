@@ -1,0 +1,340 @@
+"""Names the edits in this machine's copies of live paths, and sends those that ``--send`` asks for.
+
+``up`` never sends them by itself, because a live path may hold the application's data. ``live_baseline.py`` has
+the rules that say what an edit is.
+"""
+
+import base64
+import os
+import posixpath
+import shlex
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+import msgspec
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import failed
+from pyswarm.cli.composefile.cluster.mounts.paths import is_within
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory
+from pyswarm.cli.composefile.cluster.mounts.walk import Found
+from pyswarm.cli.deploy.storage.directories import live_baseline as rules
+from pyswarm.cli.deploy.storage.directories.live_baseline import Edit, HostFile, LiveBaseline, LiveState, LocalFile
+from pyswarm.cli.deploy.storage.directories.live_copies import LiveCopy, has_files, read_files
+from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
+from pyswarm.cli.shared.errors import CliError, DaemonError
+from pyswarm.cli.shared.output import emit
+from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.text import abridged, escaped
+from pyswarm.common.types.baseline import BaselineInfo
+from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, Differences, Expected, packed, unpacked
+from pyswarm.common.volumes.names import on_host
+
+_MAX_NAMED = 5
+
+
+class LiveEdits(NamedTuple):
+    """What ``up`` says and does about this machine's copy of a live path."""
+
+    copy: LiveCopy
+    warnings: Sequence[str] = ()
+    #: The state to store, if it has changed.
+    state: LiveState | None = None
+    #: The digests of the files to send, by their names in the copy.
+    sent: Mapping[bytes, bytes] = {}
+    #: The directories that the host lacks for those files, by their names in the copy.
+    new_directories: Sequence[bytes] = ()
+    #: What the host must still have once its tasks have stopped, by the names in the recorded path.
+    expected: Mapping[bytes, bytes] = {}
+
+
+class _NotComparable(Exception):
+    """The copy cannot be compared with the live path. The text says why."""
+
+
+def plan_live_edits(
+    client: Client,
+    copies: Sequence[LiveCopy],
+    requested: Collection[str],
+    hostnames: Collection[str],
+    command: str,
+) -> list[LiveEdits]:
+    """Returns what ``up`` says and does about each copy, without changing anything. Raises CliError.
+
+    ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all nodes, and ``command``
+    is ``up`` as the user has typed it.
+    """
+    requested_names: dict[str, list[bytes]] = {}
+    for path in requested:
+        copy = _copy_with(path, copies)
+        name = os.fsencode(path.removeprefix(copy.local_path).lstrip("/"))
+        requested_names.setdefault(copy.portable, []).append(name)
+    plans = []
+    for copy in copies:
+        names = requested_names.get(copy.portable, [])
+        if copy.is_new:
+            if names:
+                raise CliError(f"cannot send to {copy.ref} before it is recorded: run '{command}' first")
+            continue
+        is_on_a_node = any(copy.is_on(hostname) for hostname in hostnames)
+        if copy.is_on(copy.hostname) or (is_on_a_node and not copy.record) or not has_files(copy):
+            continue
+        try:
+            plans.append(_plan(client, copy, names, command, is_outdated_copy=is_on_a_node))
+        except _NotComparable as exc:
+            if names:
+                raise CliError(f"cannot send to {copy.ref}, as {exc}: {_scp_advice(copy)}") from exc
+            warning = f"{_not_sent(copy)}, and they cannot be looked for, as {exc}; {_scp_advice(copy)}"
+            plans.append(LiveEdits(copy, [warning]))
+    return plans
+
+
+def apply_live_edits(client: Client, edits: LiveEdits) -> None:
+    """Sends the requested files, which restarts their tasks, and stores the state. Raises CliError."""
+    if edits.state is None:
+        return
+    if edits.sent:
+        _send(client, edits, edits.state)
+    _store_if_possible(client, edits.copy, rules.with_accepted(edits.state, edits.sent))
+
+
+def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
+    """Accepts the files as they are in the copies whose paths this ``up`` has recorded."""
+    for copy in copies:
+        if not copy.is_new:
+            continue
+        try:
+            state = LiveState(_baseline_info(client, copy).created_at.timestamp())
+            # On the host itself the files change all the time, and say nothing about other copies.
+            if not copy.is_on(copy.hostname):
+                state = rules.with_accepted(state, {name: file.digest for name, file in _read(copy).items()})
+        except _NotComparable:
+            # The next ``up`` says so.
+            continue
+        _store_if_possible(client, copy, state)
+
+
+def _copy_with(path: str, copies: Iterable[LiveCopy]) -> LiveCopy:
+    """Returns the copy that contains a path which ``--send`` names. Raises CliError if there is none."""
+    containing = [copy for copy in copies if is_within(path, copy.local_path)]
+    if not containing:
+        raise CliError(f"--send {path}: no service has that as live data on a host, so a plain 'up' sends it")
+    if not os.path.lexists(path):
+        raise CliError(f"--send {path}: no such file or directory")
+    return max(containing, key=lambda copy: len(copy.local_path))
+
+
+def _plan(
+    client: Client, copy: LiveCopy, requested: Sequence[bytes], command: str, *, is_outdated_copy: bool
+) -> LiveEdits:
+    """Compares a copy with its live path. ``is_outdated_copy``: the copy was the live path before that moved."""
+    info = _baseline_info(client, copy)
+    stored = _baseline_of(info).paths.get(copy.portable)
+    state = stored or LiveState(info.created_at.timestamp())
+    if is_outdated_copy:
+        # The application has written here too, so the versions that other copies had say nothing.
+        state = LiveState(state.moved_at_s)
+    local = _read(copy)
+    named_files = [name for name in requested if name in local]
+    on_host = _host_files(client, copy, local, [*rules.names_to_compare(state, local), *named_files], state)
+    edits, new_state = rules.find_edits(state, local, on_host)
+    if is_outdated_copy:
+        # The files that the host lacks are those that the application has removed since.
+        edits = [edit for edit in edits if on_host[edit.name].digest != ABSENT]
+        new_state = stored or state
+
+    sent = [name for name in named_files if on_host[name].digest != local[name].digest]
+    warnings = []
+    for directory in (name for name in requested if name not in local):
+        names = _edits_below(copy, directory, edits, named_files, command)
+        sent += names
+        if not names:
+            warnings.append(
+                f"{copy.portable_of(directory)} has no edits to send; name a file to send it in any case"
+            )
+    if unsent := [edit for edit in edits if edit.name not in sent]:
+        warnings.append(_warning(copy, unsent, command))
+    plan = LiveEdits(copy, warnings)
+    if sent:
+        plan = _with_sent(plan, {name: local[name].digest for name in sorted(sent)}, named_files, on_host)
+    return plan._replace(state=new_state if sent or new_state != stored else None)
+
+
+def _edits_below(
+    copy: LiveCopy, directory: bytes, edits: Sequence[Edit], named_files: Collection[bytes], command: str
+) -> list[bytes]:
+    """Returns the edits in a directory that ``--send`` names. Raises CliError if one of them is a conflict."""
+    below = [edit for edit in edits if not directory or edit.name.startswith(directory + b"/")]
+    conflicts = [name for name in rules.conflicts_in(below) if name not in named_files]
+    if conflicts:
+        raise CliError(
+            f"{copy.ref} has its own version of {_shown(copy, conflicts)}, which may be the application's data: "
+            f"name each file that is to be replaced, as in '{_send_command(command, copy, conflicts[:1])}'"
+        )
+    return [edit.name for edit in below]
+
+
+def _with_sent(
+    plan: LiveEdits, sent: Mapping[bytes, bytes], named_files: Collection[bytes], on_host: Mapping[bytes, HostFile]
+) -> LiveEdits:
+    """Returns the plan that sends these files. Raises CliError if the host has a directory or link in the way."""
+    copy = plan.copy
+    directories = sorted({parent for name in sent for parent in _parents(name)})
+    for name in directories:
+        if on_host[name].digest not in (ABSENT, DIRECTORY):
+            raise CliError(f"cannot send to {copy.ref}: {copy.portable_of(name)} is no directory there")
+    for name in sent:
+        if on_host[name].digest == DIRECTORY:
+            raise CliError(f"cannot send to {copy.ref}: {copy.portable_of(name)} is a directory there")
+    # A file that the user has named is replaced even if the application writes to it when it stops.
+    checked = [*directories, *(name for name in sent if name not in named_files)]
+    expected = _with_parents({copy.name_in_record(name): on_host[name].digest for name in checked})
+    new_directories = [name for name in directories if on_host[name].digest == ABSENT]
+    return plan._replace(sent=sent, new_directories=new_directories, expected=expected)
+
+
+def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
+    """Has the host write the files while the tasks that mount them are stopped. Raises CliError."""
+    copy = edits.copy
+    emit(
+        escaped(f"Sending {_shown(copy, list(edits.sent))} to {copy.ref}, which restarts the tasks that mount it")
+    )
+    names = [*edits.new_directories, *edits.sent]
+    try:
+        files = [_found(copy, name) for name in names]
+    except OSError as exc:
+        raise CliError(f"cannot read {exc.filename}: {exc.strerror}") from exc
+    expected = packed(Expected(dict(edits.expected), [copy.name_in_record(name) for name in names]))
+    try:
+        while (info := _baseline_info(client, copy)).operation_id:
+            wait_ended(client, client.get(f"/pyswarm/operations/{info.operation_id}"))
+        operation = _post_state(client, "sync", copy, info, state)
+    except _NotComparable as exc:
+        raise CliError(f"cannot send to {copy.ref}, as {exc}") from exc
+    except DaemonError as exc:
+        raise failed(f"failed to send to {copy.ref}", exc) from exc
+    directory = Directory(copy.local_path, copy.portable, copy.record, inner=(), missing=None)
+    if upload_pieces(client, operation, changes_archive(directory, expected, files))["Result"]:
+        raise CliError(f"nothing was sent, as the files in {copy.ref} have changed meanwhile: run 'up' again")
+
+
+def _found(copy: LiveCopy, name: bytes) -> Found:
+    path = copy.local_path_of(name)
+    status = os.lstat(path)
+    return Found(os.fsdecode(name), path, status.st_mode, status)
+
+
+def _read(copy: LiveCopy) -> dict[bytes, LocalFile]:
+    try:
+        return read_files(copy)
+    except ValueError as exc:
+        raise _NotComparable(str(exc)) from exc
+
+
+def _host_files(
+    client: Client, copy: LiveCopy, local: Mapping[bytes, LocalFile], names: Sequence[bytes], state: LiveState
+) -> dict[bytes, HostFile]:
+    """Returns what the host has at these names and at the directories above them, by their names in the copy."""
+    if not names:
+        return {}
+    wanted = _with_parents({name: local[name].digest for name in names})
+    in_record = _with_parents({copy.name_in_record(name): digest for name, digest in wanted.items()})
+    try:
+        answer = client.post(_route(copy, "compare"), packed(Expected(in_record, since_s=state.moved_at_s)))
+        differences = unpacked(base64.b64decode(answer["Differences"]), Differences)
+    except (DaemonError, InvalidArgument) as exc:
+        raise _NotComparable(f"{copy.hostname} cannot compare it ({exc})") from exc
+    on_host = {}
+    for name, digest in wanted.items():
+        host_name = copy.name_in_record(name)
+        on_host[name] = HostFile(differences.digests.get(host_name, digest), host_name in differences.modified)
+    return on_host
+
+
+def _parents(name: bytes) -> list[bytes]:
+    """Returns the directories above a relative name, without the top."""
+    parents = []
+    while name := posixpath.dirname(name):
+        parents.append(name)
+    return parents
+
+
+def _with_parents(digests: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+    """Adds the directories above the names, as a host looks only into the directories that it is asked about."""
+    return {parent: DIRECTORY for name in digests for parent in _parents(name)} | dict(digests)
+
+
+def _route(copy: LiveCopy, action: str) -> str:
+    return f"/pyswarm/volumes/{quote(on_host(copy.hostname, copy.record), safe='')}/{action}"
+
+
+def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:
+    if not copy.record:
+        raise _NotComparable("the swarm keeps no record of that path")
+    too_old = f"{copy.hostname} or a manager runs an earlier release of pyswarm"
+    try:
+        info = msgspec.convert(client.get(_route(copy, "baseline")), BaselineInfo)
+    except DaemonError as exc:
+        # The record is listed, so only a leader of release 0.5 does not find it by its host and path.
+        raise _NotComparable(too_old if exc.status == 404 else str(exc)) from exc
+    if info.is_outdated:
+        raise _NotComparable(too_old)
+    return info
+
+
+def _baseline_of(info: BaselineInfo) -> LiveBaseline:
+    """Returns the stored baseline. One that cannot be read counts as missing, and is replaced."""
+    try:
+        return unpacked(info.content, LiveBaseline)
+    except InvalidArgument:
+        return LiveBaseline()
+
+
+def _post_state(client: Client, action: str, copy: LiveCopy, info: BaselineInfo, state: LiveState) -> Any:
+    baseline = LiveBaseline({**_baseline_of(info).paths, copy.portable: state})
+    return client.post(_route(copy, action), packed(baseline), version=str(info.version))
+
+
+def _store_if_possible(client: Client, copy: LiveCopy, state: LiveState) -> None:
+    """Stores the state. A failure is ignored, as the next ``up`` then compares the same files again."""
+    try:
+        _post_state(client, "baseline", copy, _baseline_info(client, copy), state)
+    except (_NotComparable, DaemonError):
+        return
+
+
+def _not_sent(copy: LiveCopy) -> str:
+    return f"edits in {copy.portable} are not sent, as it is live data at {copy.ref}"
+
+
+def _warning(copy: LiveCopy, edits: Sequence[Edit], command: str) -> str:
+    """Returns the warning that names the edits, and the command that sends them or the first few of them."""
+    names, conflicts = [edit.name for edit in edits], rules.conflicts_in(edits)
+    if len(names) > _MAX_NAMED and not conflicts:
+        suggested = [b""]
+    else:
+        suggested = sorted(names, key=lambda name: name in conflicts)[:_MAX_NAMED]
+    replaced = [name for name in suggested if name in conflicts]
+    which = f"the first {_MAX_NAMED}" if len(names) > _MAX_NAMED and conflicts else "that"
+    caveat = f", which replaces the host's own version of {_shown(copy, replaced)}" if replaced else ""
+    return (
+        f"{_not_sent(copy)}: this copy has changed {_shown(copy, names)}; to copy {which} and restart the tasks, "
+        f"run '{_send_command(command, copy, suggested)}'{caveat}"
+    )
+
+
+def _send_command(command: str, copy: LiveCopy, names: Iterable[bytes]) -> str:
+    return " ".join([command, *(f"--send {shlex.quote(copy.portable_of(name))}" for name in names)])
+
+
+def _scp_advice(copy: LiveCopy) -> str:
+    suffix = "/FILE" if os.path.isdir(copy.local_path) else ""
+    return f"copy an edit with '{shlex.join(['scp', copy.portable + suffix, copy.ref + suffix])}'"
+
+
+def _shown(copy: LiveCopy, names: Sequence[bytes]) -> str:
+    return abridged(
+        [name.decode(errors="replace") or posixpath.basename(copy.portable) for name in names], _MAX_NAMED
+    )
