@@ -29,4 +29,28 @@ MUTANTS: tuple[Mutant, ...] = (
         ":",
         f"{_EDITS}::test_nothing_is_written_if_a_container_wrote_meanwhile",
     ),
+    safeguard(
+        "path-edited-without-permission",
+        "only those who may mount a host's path can compare its files and write to them",
+        "_volume",
+        "        require_bind(require_caller(view, ORIGIN.get()))\n",
+        "        pass\n",
+        "test_baselines.py::test_a_path_is_named_with_its_host_and_needs_the_permission_to_mount_it",
+    ),
+    safeguard(
+        "files-beside-a-path-edited",
+        "a path that is a file gives no access to the other files in its directory",
+        "_compare_and_write_file",
+        "if any(expected.digests) or any(expected.sent):",
+        "if False:",
+        "test_path_edits.py::test_the_files_beside_a_path_that_is_a_file_are_out_of_reach",
+    ),
+    safeguard(
+        "live-data-taken-for-an-old-version",
+        "an edit that would replace what the application has written is a conflict",
+        "find_edits",
+        "Edit(name, is_conflict)",
+        "Edit(name, False)",
+        "test_live_baseline.py::test_a_known_file",
+    ),
 )

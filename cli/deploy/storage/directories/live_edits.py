@@ -120,7 +120,7 @@ def _copy_with(path: str, copies: Iterable[LiveCopy]) -> LiveCopy:
     """Returns the copy that contains a path which ``--send`` names. Raises CliError if there is none."""
     containing = [copy for copy in copies if is_within(path, copy.local_path)]
     if not containing:
-        raise CliError(f"--send {path}: no service has that as live data on a host, so a plain 'up' sends it")
+        raise CliError(f"--send {path}: that is in no path which has stayed on a host when the project moved in")
     if not os.path.lexists(path):
         raise CliError(f"--send {path}: no such file or directory")
     return max(containing, key=lambda copy: len(copy.local_path))
