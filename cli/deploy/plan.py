@@ -24,6 +24,13 @@ from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 from pyswarm.cli.deploy.storage.data_guard.gather import project_facts
 from pyswarm.cli.deploy.storage.data_guard.guard import guard_services
+from pyswarm.cli.deploy.storage.data_guard.image_data import check_image_data, recorded
+from pyswarm.cli.deploy.storage.data_guard.moved_volumes import (
+    earlier_moves,
+    move_notices,
+    with_moves,
+    with_shared,
+)
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.deploy.storage.directories.edits import Editor, Edits, mounted_volumes
 from pyswarm.cli.deploy.storage.directories.live_copies import LiveCopy, live_copies
@@ -34,13 +41,6 @@ from pyswarm.cli.deploy.storage.directories.live_edits import (
     store_first_states,
 )
 from pyswarm.cli.deploy.storage.directories.seeding import seed_volumes
-from pyswarm.cli.deploy.storage.image_data import check_image_data, recorded
-from pyswarm.cli.deploy.storage.moved_volumes import (
-    earlier_moves,
-    move_notices,
-    with_moves,
-    with_shared,
-)
 from pyswarm.cli.deploy.storage.placement.apply import record_paths
 from pyswarm.cli.deploy.storage.placement.decide import Recording, Seed
 from pyswarm.cli.deploy.storage.placement.gather import complete_volumes

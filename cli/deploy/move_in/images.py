@@ -9,7 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
-from pyswarm.cli.deploy.storage.image_paths import pull
+from pyswarm.cli.deploy.storage.data_guard.image_paths import pull
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.cli.specs.digests import ImageResolver

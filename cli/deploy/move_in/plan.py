@@ -15,7 +15,7 @@ from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.images import Pin, choose_pin, name_images, spread_image, with_pins
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, requested_ports
 from pyswarm.cli.deploy.move_in.survey import FoundProject
-from pyswarm.cli.deploy.storage.image_data import is_cache, volume_ref
+from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache, volume_ref
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver
 

@@ -20,16 +20,9 @@ from dataclasses import dataclass, field
 
 from pyswarm.cli.deploy.stack.service_request import image_of
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts
-from pyswarm.cli.deploy.storage.data_guard.renames import (
-    Rename,
-    may_inherit_image_volumes,
-    rename_by_image_volumes,
-    renames_by_anonymous_volumes,
-    unreadable_image_warnings,
-)
-from pyswarm.cli.deploy.storage.image_data import is_cache
-from pyswarm.cli.deploy.storage.image_paths import ImagePaths, pgdata_in
-from pyswarm.cli.deploy.storage.moved_volumes import (
+from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache
+from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
+from pyswarm.cli.deploy.storage.data_guard.moved_volumes import (
     FORMER_PGDATA,
     container_of,
     kept_at,
@@ -38,6 +31,13 @@ from pyswarm.cli.deploy.storage.moved_volumes import (
     of_source,
     still_needed,
     written_mounts,
+)
+from pyswarm.cli.deploy.storage.data_guard.renames import (
+    Rename,
+    may_inherit_image_volumes,
+    rename_by_image_volumes,
+    renames_by_anonymous_volumes,
+    unreadable_image_warnings,
 )
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from pyswarm.cli.deploy.storage.image_paths import ImagePaths
+from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
 from pyswarm.common.docker.image_volumes import MovedVolume
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of
 from pyswarm.cli.deploy.storage.data_guard.decide import needs_deployed_image, needs_new_image, needs_running_image
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice, ImageVolume, ProjectFacts, ServiceFacts
-from pyswarm.cli.deploy.storage.image_data import recorded, volume_ref
-from pyswarm.cli.deploy.storage.image_paths import ImagePaths, container_paths, image_paths
+from pyswarm.cli.deploy.storage.data_guard.image_data import recorded, volume_ref
+from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, container_paths, image_paths
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.image_volumes import MovedVolume

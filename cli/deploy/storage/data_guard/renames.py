@@ -7,8 +7,8 @@ from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.cluster.mounts.translate import anonymous_name
 from pyswarm.cli.deploy.stack.service_request import image_of
 from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFacts, ServiceFacts, Spec
-from pyswarm.cli.deploy.storage.image_data import volume_ref
-from pyswarm.cli.deploy.storage.moved_volumes import mounts_of, of_source, written_mounts
+from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
+from pyswarm.cli.deploy.storage.data_guard.moved_volumes import mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import MovedVolume

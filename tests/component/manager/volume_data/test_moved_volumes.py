@@ -13,7 +13,7 @@ from support.simulated.host import Container, Data, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.storage.data_guard import gather
-from pyswarm.cli.deploy.storage.image_paths import ImagePaths
+from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
 from pyswarm.common.docker.image_volumes import added_volumes
 
 OLD, NEW = IMAGE_PATHS["pg:17"], IMAGE_PATHS["pg:18"]

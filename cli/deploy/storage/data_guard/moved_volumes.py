@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
-from pyswarm.cli.deploy.storage.image_paths import ImagePaths, pgdata_in
+from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, clean_path, moved_volumes, moves_label
 from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.storage.moved_volumes import container_of, mounts_of, of_source, written_mounts
+from pyswarm.cli.deploy.storage.data_guard.moved_volumes import container_of, mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
