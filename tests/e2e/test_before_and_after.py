@@ -39,8 +39,19 @@ def project(first_port: int) -> dict[str, Any]:
     services = {
         "db": db,
         "web": web,
-        "worker": {**idle, "networks": ["back"], "deploy": {"replicas": 2}},
-        "admin": {**idle, "container_name": f"admin-{first_port}", "networks": ["front"]},
+        "worker": {
+            **idle,
+            "networks": ["back"],
+            "deploy": {"replicas": 2},
+            "extra_hosts": ["server:host-gateway"],
+        },
+        "admin": {
+            **idle,
+            "container_name": f"admin-{first_port}",
+            "networks": ["front"],
+            "ports": [f"127.0.0.1:{first_port + 1}:80"],
+        },
+        "agent": {**idle, "network_mode": "host"},
     }
     return {
         "services": services,
@@ -74,6 +85,9 @@ def test_the_plan_lists_every_difference(cluster: Cluster, tmp_path: Path, relea
         Question("name", "db", "worker", "db.1"): "worker.1, worker.2",
         Question("name", "admin", "db", "admin.1"): "unknown",
         Question("port", "web", f"{port}/udp", "h3 at h2"): "web",
+        Question("port", "admin", f"{port + 1}/tcp", "h2 at its loopback"): "admin",
+        Question("port", "admin", f"{port + 1}/tcp", "h3 at h2"): "no answer",
+        Question("name", "worker", "server", "worker.2"): "the host h2",
         Question("variable", "worker", "http_proxy", "worker.1"): PROXIES["httpProxy"],
         Question("change", "db", "/certs", "db.1"): "seen",
     }.items():

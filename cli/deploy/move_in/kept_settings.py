@@ -4,6 +4,8 @@
   to the arguments of builds. Other copies of the project are on machines without that file.
 - Docker Compose 1 names a built image ``PROJECT_SERVICE``. Other services may use that name, and Docker Compose 1
   looks for it when the project moves out.
+- A service with ``host-gateway`` or ``devices`` uses the server's programs or hardware. Unless its data keeps it
+  on the server anyway, it gets a constraint, which lasts while the files have such a key.
 
 A value in the files always wins over a kept one.
 """
@@ -12,9 +14,12 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
+from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, environment_of, is_of_compose_1
+from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.image import with_tag
 
 _PROXY_NAMES = ("ALL_PROXY", "FTP_PROXY", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
@@ -31,10 +36,12 @@ class KeptSettings(msgspec.Struct, frozen=True):
     default_proxies: dict[str, str] = {}
     #: The names of built images that differ from ``PROJECT-SERVICE``, by service.
     images: dict[str, str] = {}
+    #: The constraints that keep services without data on the server, by service.
+    constraints: dict[str, str] = {}
 
 
-def find_kept_settings(project: Project, containers: Sequence[ServiceContainer]) -> KeptSettings:
-    """Returns the settings that the containers have and the files lack."""
+def find_kept_settings(project: Project, containers: Sequence[ServiceContainer], hostname: str) -> KeptSettings:
+    """Returns the settings that the containers on the server ``hostname`` have and the files lack."""
     proxies = {}
     default_proxies: dict[str, str] = {}
     # The newest container tells best what the server's configuration says now.
@@ -46,7 +53,28 @@ def find_kept_settings(project: Project, containers: Sequence[ServiceContainer])
         old_name = f"{project.name}_{key}".lower()
         if not service.get("image") and _is_built_as(old_name, key, containers):
             images[key] = old_name
-    return KeptSettings(proxies if default_proxies else {}, default_proxies, images)
+    constraints = dict.fromkeys(_needing_constraint(project, containers), f"node.hostname=={hostname}")
+    return KeptSettings(proxies if default_proxies else {}, default_proxies, images, constraints)
+
+
+def _needing_constraint(project: Project, containers: Sequence[ServiceContainer]) -> list[str]:
+    """Returns the services that use the server itself, and that have no data. Data keeps a service on the server
+    too, but lets it fail over. A service and its sidecars count as one."""
+    services = project.all_services
+    keys = sorted({container.service for container in containers if _uses_host(services[container.service])})
+    owners_with_data = set()
+    for container in containers:
+        if any(mount.is_writable and mount.source not in ENGINE_SOCKETS for mount in container.listed.mounts):
+            owners_with_data.add(owner_of(container.service, services))
+    return [key for key in keys if owner_of(key, services) not in owners_with_data]
+
+
+def _uses_host(service: Config) -> bool:
+    """Returns whether a service uses the programs or devices of its host, and the files choose no host."""
+    if is_spread(service) or service.get("deploy", {}).get("placement", {}).get("constraints"):
+        return False
+    has_gateway = any(line.endswith("host-gateway") for line in service.get("extra_hosts", ()))
+    return has_gateway or bool(service.get("devices"))
 
 
 def _added_proxies(project: Project, container: ServiceContainer) -> dict[str, str]:
@@ -87,4 +115,8 @@ def _completed_service(key: str, service: Config, settings: KeptSettings) -> Con
     if settings.default_proxies and "build" in service:
         arguments = {**settings.default_proxies, **service["build"].get("args", {})}
         completed["build"] = {**service["build"], "args": arguments}
+    if key in settings.constraints and _uses_host(service):
+        deploy = service.get("deploy", {})
+        placement = {**deploy.get("placement", {}), "constraints": [settings.constraints[key]]}
+        completed["deploy"] = {**deploy, "placement": placement}
     return completed

@@ -11,6 +11,7 @@ from typing import Any
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.scheduling import replicas
+from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED
@@ -114,7 +115,11 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
     for key, service in project.model["services"].items():
         containers = [container for container in plan.found.containers if container.service == key]
         spec = specs[service_name(project.name, key)]
-        texts = [*_replica_changes(key, service, spec, containers), *_host_changes(plan, key, spec)]
+        texts = list(_replica_changes(key, service, spec, containers))
+        if constraint := plan.found.move.settings.constraints.get(key):
+            texts.append(f"gets the constraint {constraint}, as it uses host-gateway or devices of that host")
+        elif not _is_held_by_partner(plan, key, specs):
+            texts += _host_changes(plan, key, spec)
         if key in leading:
             texts += [*_image_changes(plan, leading[key]), *_container_changes(plan, leading[key])]
         for container in containers:
@@ -130,6 +135,17 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
             name,
         )
     return [*plan.translation.notices, *notices.lines(), *_changes_of_every_project(lacking_commands)]
+
+
+def _is_held_by_partner(plan: MovePlan, key: str, specs: Mapping[str, Spec]) -> bool:
+    """Returns whether a service shares its network with another service that has to stay on the server."""
+    services = plan.project.model["services"]
+    for other in services:
+        if other != key and owner_of(other, services) == owner_of(key, services):
+            labels = specs[service_name(plan.project.name, other)]["Labels"]
+            if other in plan.found.move.settings.constraints or PORT_HOST_LABEL in labels:
+                return True
+    return False
 
 
 def _changes_of_every_project(lacking_commands: Iterable[str]) -> Iterator[str]:
@@ -198,6 +214,12 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         in_files = {project.model["networks"][network]["name"] for network in networks}
         for name in sorted(container.endpoints.keys() - in_files):
             yield f"leaves the network {name}, which the files do not give it"
+    for target, kind, name in file_references(project, key):
+        # Docker Compose copies these into the container.
+        if not project.model.get(kind, {}).get(name, {}).get("file"):
+            yield f"the file at {target} becomes a read-only mount"
+    if container.mounts.named or container.mounts.anonymous:
+        yield "'down -v' keeps the volumes that it brings along, and 'pyswarm volume rm' deletes them"
     for target in sorted({*container.mounts.anonymous, *container.mounts.of_image}):
         yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
 

@@ -129,7 +129,7 @@ def _new_record(
         copied_paths=paths.copied,
         directory=directory,
         aliases=earlier.aliases or find_aliases(project, containers),
-        settings=find_kept_settings(project, containers),
+        settings=find_kept_settings(project, containers, server.hostname),
     )
 
 

@@ -76,7 +76,7 @@ def _announcements_of_move_in(question: Question, old: str, new: str, source: st
         "process": [about + rf"gets the .*\b{subject}\b", about + "the image that it runs was replaced"],
         "hostname": [about + "hostname"],
         "variable": [about + rf"other variables \((.*, )?{subject}[,)]"],
-        "mount": [secret],
+        "mount": [secret, about + f"at {subject} becomes a read-only mount"],
         "content": [secret, about + f"sees the {re.escape(source)} of the host"],
         "change": [secret, rf"^These become copies.*:{re.escape(source)} live"],
         "name": [about + f"the name {subject} no longer resolves", rf"each of the names (.*, )?{subject}[, ]"],
@@ -92,8 +92,9 @@ def _announcements_of_move_in(question: Question, old: str, new: str, source: st
 def _announcements_of_move_out(question: Question) -> list[str]:
     """Back under Docker Compose, all is as before, except for what Docker Compose itself chooses anew."""
     about, subject = _about(question.service), re.escape(question.subject)
+    number = subject.partition("/")[0]
     by_kind = {
         "change": [about + f"the anonymous volume at {subject} has to be saved"],
-        "port": [about + f"no longer has the port {subject}"],
+        "port": [about + f"no longer has the port {subject}", about + f"port {number}, the first of"],
     }
     return by_kind.get(question.kind, [])

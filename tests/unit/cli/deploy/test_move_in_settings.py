@@ -25,7 +25,7 @@ from pyswarm.cli.deploy.move_in.survey import FoundProject
 from pyswarm.cli.deploy.move_in.variables import differing_variables
 from pyswarm.cli.deploy.one_off.job import Job, with_job
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost
+from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignMount
 from pyswarm.common.docker.secret_archives import MAX_BYTES
 
 IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"]}}
@@ -63,7 +63,7 @@ def record_of(project: Project, *containers: ServiceContainer) -> Move:
         containers=tuple(remember_container(project, old.inspected) for old in containers),
         bridges=({"Name": "shop_default"},),
         aliases=find_aliases(project, containers),
-        settings=find_kept_settings(project, containers),
+        settings=find_kept_settings(project, containers, "h2"),
     )
 
 
@@ -135,6 +135,25 @@ def test_built_images_keep_their_names(release: str, image: str, names: list[str
     project = loaded({"compose.yaml": "services: {web: {build: .}, tool: {build: ., profiles: [tools]}}"})
     moved = with_record(project, record_of(project, container(config={"Image": image}, release=release)))
     assert [moved.image_of("web"), moved.image_of("tool")] == names
+
+
+@pytest.mark.parametrize(
+    "setting", ["extra_hosts: ['host.docker.internal:host-gateway']", "devices: [/dev/ttyUSB0]"]
+)
+def test_a_service_that_uses_the_server_stays_there_while_the_files_say_so(setting: str) -> None:
+    def constraints(record: Move, *settings: str) -> list[str]:
+        placement = templates(loaded({"compose.yaml": web(*settings)}), record)["web"].get("Placement", {})
+        return list(placement.get("Constraints", ()))
+
+    project, old = loaded({"compose.yaml": web(setting)}), container()
+    record = record_of(project, old)
+    assert constraints(record, setting) == ["node.hostname==h2"]
+    assert constraints(record) == []
+    assert constraints(record, setting, "deploy: {placement: {constraints: [node.role==worker]}}") == [
+        "node.role==worker"
+    ]
+    with_data = old._replace(listed=replace(old.listed, mounts=(ForeignMount("volume", "shop_data", "/data"),)))
+    assert constraints(record_of(project, with_data), setting) == []
 
 
 def test_a_job_gets_neither_the_names_nor_the_anonymous_volumes_of_its_service() -> None:
