@@ -214,6 +214,9 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         in_files = {project.model["networks"][network]["name"] for network in networks}
         for name in sorted(container.endpoints.keys() - in_files):
             yield f"leaves the network {name}, which the files do not give it"
+        # An internal bridge still leads to its own host.
+        if all(project.model["networks"][network].get("internal") for network in networks):
+            yield "is on internal networks only, and can no longer connect to programs of its host"
     for target, kind, name in file_references(project, key):
         # Docker Compose copies these into the container.
         if not project.model.get(kind, {}).get(name, {}).get("file"):

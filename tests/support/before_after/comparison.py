@@ -70,6 +70,7 @@ def _about(service: str) -> str:
 def _announcements_of_move_in(question: Question, old: str, new: str, source: str) -> list[str]:
     """Returns patterns for the lines that would tell a user of this very difference."""
     about, subject = _about(question.service), re.escape(question.subject)
+    about_client = _about(question.observer.partition(" at ")[0].rpartition(".")[0])
     secret = rf"^These become copies.*\({re.escape(question.service)}\): the (secret|config) at {subject},"
     by_kind = {
         "replicas": [about + f"(has {old} running containers|does not run now|runs on every host)"],
@@ -80,7 +81,7 @@ def _announcements_of_move_in(question: Question, old: str, new: str, source: st
         "content": [secret, about + f"sees the {re.escape(source)} of the host"],
         "change": [secret, rf"^These become copies.*:{re.escape(source)} live"],
         "name": [about + f"the name {subject} no longer resolves", rf"each of the names (.*, )?{subject}[, ]"],
-        "port": [about + f"no longer has the port {subject}"],
+        "port": [about + f"no longer has the port {subject}", about_client + "can no longer connect to programs"],
     }
     if question.kind == "name" and old == "unknown":
         return ["links become network aliases, which other services see too"]
