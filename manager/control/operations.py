@@ -7,9 +7,10 @@ from msgspec.structs import replace
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import timestamp
+from pyswarm.common.types import Volume, timestamp
 from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
 from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.access.users.rights import require_own_group
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
@@ -100,18 +101,25 @@ class OperationControl:
     @handles(calls.PLAN_FAILOVER)
     async def plan_failover(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
         """What a failover of ``NAME`` or ``HOST/NAME`` would do."""
-        volume = await self._volumes.resolve(request.ref)
+        volume = await self._resolve_with_group(request.ref)
         return object_reply(failover.plan(self._store.view, volume, timestamp(self._clock.now())))
 
     @handles(calls.FAILOVER_VOLUME)
     async def fail_over(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
         """Starts the failover. With the ``token`` of a plan, only if that is still what it does."""
-        volume = await self._volumes.resolve(request.ref)
+        volume = await self._resolve_with_group(request.ref)
         return object_reply(
             await self._store.update(
                 lambda tx: failover.begin(tx, volume.id, request.token), reason="volume failover"
             )
         )
+
+    async def _resolve_with_group(self, ref: str) -> Volume:
+        """Returns the volume that ``ref`` names, if the caller also has all volumes that fail over with it."""
+        volume = await self._volumes.resolve(ref)
+        view = self._store.view
+        require_own_group(require_caller(view, ORIGIN.get()), volume, view)
+        return volume
 
 
 def _parts(view: View, op: Operation) -> list[Operation]:

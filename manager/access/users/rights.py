@@ -3,20 +3,34 @@
 from collections.abc import Iterator
 
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
+from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_uses, key_of
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
 from pyswarm.common.errors import NotFound, PermissionDenied
-from pyswarm.common.types import Config, Domain, Endpoint, Network, Secret, Service, ServiceSpec, TaskSpec, User
+from pyswarm.common.types import (
+    Config,
+    Domain,
+    Endpoint,
+    Network,
+    Secret,
+    Service,
+    ServiceSpec,
+    TaskSpec,
+    User,
+    Volume,
+)
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.policy import WORDS, permissions_of
 from pyswarm.manager.access.users.allowance import needs_more_space, require_allowance
 from pyswarm.manager.access.users.isolation import is_named_for_stack
 from pyswarm.manager.access.users.patterns import reads_labels
-from pyswarm.manager.access.users.visibility import sees, stack_of, stacks_in_words, view_for
+from pyswarm.manager.access.users.visibility import owns, sees, stacks_in_words, view_for
 from pyswarm.manager.access.users.volumes import require_own_volumes
 from pyswarm.manager.consensus.state import Stored, Transaction, View
 from pyswarm.manager.consensus.state.references import file_object, users_of
 from pyswarm.manager.resources.fileversions.following import followed
+from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.sidecars import sharing_network
 
 #: Lets an operator's services use the swarm's own credentials for registries.
@@ -52,10 +66,31 @@ def require_role(user: User, role: str, permission: str = "") -> None:
         )
 
 
-def require_bind(user: User | None) -> None:
-    """Raises PermissionDenied if the user may not mount paths of the hosts."""
-    if user is not None and user.role != "admin":
-        _require_permission(user, "bind", WORDS["bind"])
+def require_bind(user: User | None, what: str = WORDS["bind"]) -> None:
+    """Raises PermissionDenied if the user may not mount paths of the hosts. ``what`` is named in the error."""
+    if user is not None and not may_bind(user):
+        _require_permission(user, "bind", what)
+
+
+def require_writable(user: User | None, volume: Volume) -> None:
+    """Raises PermissionDenied if the volume's files are a host's own, and the user may not mount those. Call it
+    with the record that a name was resolved to, since a volume with ``o: bind`` is another name for a path."""
+    if is_path(volume.spec.name) or bound_path(volume.spec.options):
+        require_bind(user)
+
+
+def require_own_group(user: User | None, volume: Volume, view: View) -> None:
+    """Raises PermissionDenied if the volume changes its host only together with data of another stack."""
+    if user is not None and not all(sees(user, member, view) for member in group_of(view, volume).volumes):
+        raise PermissionDenied(
+            f"volume {volume.spec.name} stays on one host with data that does not belong to "
+            f"{stacks_in_words(user)} alone: ask an admin"
+        )
+
+
+def may_bind(user: User | None) -> bool:
+    """Whether the user may mount paths of the hosts."""
+    return user is None or user.role == "admin" or "bind" in user.allowed
 
 
 def may_use_logins(user: User | None) -> bool:
@@ -67,7 +102,7 @@ def require_owner(user: User | None, obj: Stored, view: View) -> None:
     """Raises PermissionDenied if the user is limited to stacks, and the object belongs to none of them."""
     if user is None or not user.stacks:
         return
-    if stack_of(obj, view) not in user.stacks:
+    if not owns(user, obj, view):
         raise PermissionDenied(
             f"user {user.name} may only change what belongs to {stacks_in_words(user)}: what has the label "
             f"{STACK_LABEL} with that value"

@@ -2,6 +2,8 @@
 
 Every name or id in a request is resolved in ``callers_view``. The whole store is only for what stacks share, such
 as names, ports and addresses that are taken.
+
+A host's path can have the data of several stacks. It exists only for a user who has all of them.
 """
 
 from collections.abc import Callable, Iterable
@@ -12,11 +14,23 @@ from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.docker.secrets_configs import file_keys, key_of
 from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.origin import ORIGIN, Origin
-from pyswarm.common.types import ClusterEvent, Config, Network, Secret, Service, ServiceSpec, Task, User, Volume
+from pyswarm.common.types import (
+    ClusterEvent,
+    Config,
+    Network,
+    Secret,
+    Service,
+    ServiceSpec,
+    Task,
+    User,
+    Volume,
+    VolumeInfo,
+)
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.zone import Zone
+from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.consensus.state.references import file_versions
@@ -30,6 +44,7 @@ from pyswarm.manager.consensus.state.tables import (
     TaskTable,
     VolumeTable,
 )
+from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_of_path
 
 T = TypeVar("T", bound=Stored)
 
@@ -74,29 +89,59 @@ def sees(user: User, obj: object, view: View) -> bool:
         return True
     if isinstance(obj, Config) and obj.spec.labels.get(MOVED_IN_LABEL) in user.stacks:
         return True  # it has no stack's label, so that it outlasts the stack's removal
-    return _sees_stack(user, stack_of(obj, view), is_network=isinstance(obj, Network))
+    return owns(user, obj, view) or (isinstance(obj, Network) and not stack_of(obj, view))
+
+
+def owns(user: User, obj: Stored, view: View) -> bool:
+    """Whether an object belongs to the user's stacks, and to no other stack."""
+    if isinstance(obj, Volume | Backup | Operation):
+        return _has_all(user, _stacks_of_data(obj, view))
+    return stack_of(obj, view) in user.stacks
+
+
+def sees_listed(user: User, volume: VolumeInfo, view: View) -> bool:
+    """As ``sees``, for a volume that a node lists. Its record goes first, as a node could claim any label."""
+    if volume.stored is not None:
+        return sees(user, volume.stored, view)
+    return not user.stacks or volume.labels.get(STACK_LABEL) in user.stacks
 
 
 def sees_event(user: User, event: ClusterEvent) -> bool:
     """As ``sees``, by the labels that the object had at the event: it may be gone by now."""
     if not user.stacks or event.type == "node":
         return True
-    return _sees_stack(user, event.labels.get(STACK_LABEL, ""), is_network=event.type == "network")
+    if event.type == "operation":
+        return _has_all(user, stacks_in(event.labels))
+    stack = event.labels.get(STACK_LABEL, "")
+    return stack in user.stacks or (event.type == "network" and not stack)
 
 
-def _sees_stack(user: User, stack: str, *, is_network: bool) -> bool:
-    return stack in user.stacks or (is_network and not stack)
+def _has_all(user: User, stacks: set[str]) -> bool:
+    return bool(stacks) and stacks.issubset(user.stacks)
+
+
+def _stacks_of_data(obj: Volume | Backup | Operation, view: View) -> set[str]:
+    """Returns the stacks whose data is in a volume or a backup, or in the volumes of an operation."""
+    if isinstance(obj, Volume) and is_path(obj.spec.name):
+        return stacks_of_path(view, obj)
+    stacks = stacks_in(obj.spec.labels)
+    if not stacks and isinstance(obj, Backup) and is_path(obj.spec.name):
+        # The backup is older than the label of its path, as those of release 0.5 are.
+        for record in view.volumes.named(obj.spec.name):
+            if record.uid == obj.repository.volume_id:
+                return stacks_of_path(view, record)
+    return stacks
 
 
 def stack_of(obj: Stored, view: View) -> str:
     """The stack to which an object belongs; empty for none. Tasks belong to that of their service, and all
-    versions of a secret or config to that of the newest."""
+    versions of a secret or config to that of the newest. For volumes, backups and operations, use ``owns``."""
     if isinstance(obj, Task):
         service = view.services.get(obj.service_id)
         return (service.spec.labels if service is not None else obj.service_labels).get(STACK_LABEL, "")
     if isinstance(obj, Secret | Config):
         obj = (file_versions(view, key_of(obj)[0], file_of(obj.id)) or [obj])[-1]
-    if isinstance(obj, Service | Network | Secret | Config | Volume | Operation | Backup):
+    if isinstance(obj, Service | Network | Secret | Config):
         return obj.spec.labels.get(STACK_LABEL, "")
     return obj.spec.name if isinstance(obj, Deployment) else ""
 

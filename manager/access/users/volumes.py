@@ -8,13 +8,15 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import bound_path, is_within, source_of
 from pyswarm.common.errors import AlreadyExists, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Mount, ServiceSpec, TaskSpec, User, VolumeInfo
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
 from pyswarm.manager.access.users.patterns import Pattern, patterns_of
-from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.access.users.visibility import sees, stacks_in_words
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.paths import paths_on
 
 
 class _Use(NamedTuple):
@@ -62,6 +64,33 @@ def require_own_volumes(
                 f"user {user.name} may not use volume {excerpt(mount.source)}: it does not belong to "
                 f"{stacks_in_words(user)}"
             )
+
+
+def require_own_path(user: User | None, node_id: str, path: str, view: View) -> None:
+    """Raises PermissionDenied if a path of the node is, contains or lies in one that the user does not see."""
+    if user is None:
+        return
+    for recorded, record in paths_on(view, node_id).items():
+        if (is_within(path, recorded) or is_within(recorded, path)) and not sees(user, record, view):
+            raise PermissionDenied(
+                f"user {user.name} may not write to {excerpt(path)}: it does not belong to "
+                f"{stacks_in_words(user)} alone"
+            )
+
+
+def bound_mount(spec: ServiceSpec, before: ServiceSpec | None, view: View, on_nodes: Sequence[VolumeInfo]) -> str:
+    """Returns the source of a new mount that can name a volume with ``o: bind``; empty if there is none. An engine
+    mounts an existing volume with the options that it has, whatever the mount says. Other services count too, as
+    their tasks create such a volume on further nodes."""
+    bound = {Pattern(volume.name) for volume in on_nodes if bound_path(volume.options)}
+    bound.update(Pattern(record.spec.name) for record in view.volumes.values() if bound_path(record.spec.options))
+    for service in view.services.values():
+        bound.update(names for mount, names in mounted_volumes(service.spec) if source_of(mount))
+    kept = {names for _, names in mounted_volumes(before)} if before is not None else set()
+    for mount, names in mounted_volumes(spec):
+        if names not in kept and any(names.overlaps(other) for other in bound):
+            return mount.source
+    return ""
 
 
 def contested_volumes(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> list[tuple[Mount, Pattern]]:

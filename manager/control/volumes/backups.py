@@ -3,8 +3,6 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.host_paths import why_left_out
@@ -33,8 +31,9 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import VOLUME_NAME, parse_pause, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
-from pyswarm.manager.access.users.rights import require_bind
-from pyswarm.manager.access.users.volumes import require_own_volumes
+from pyswarm.manager.access.users.rights import require_bind, require_writable
+from pyswarm.manager.access.users.visibility import sees_listed
+from pyswarm.manager.access.users.volumes import require_own_path, require_own_volumes
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import encoded
@@ -43,6 +42,7 @@ from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
+from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import create, read, records, replacement, restore, verify
@@ -138,13 +138,15 @@ class VolumeBackups:
         if is_path(name) and not request.replace:
             # The same path on another host is other data.
             existing = [volume for volume in existing if request.node in (volume.hostname, volume.node_id)]
-        real = [volume for volume in existing if not _is_only_a_failed_restore(volume)]
         caller = require_caller(self._store.view, ORIGIN.get())
-        if caller is not None:
+        if caller is not None and is_path(name):
+            existing = [volume for volume in existing if sees_listed(caller, volume, self._store.view)]
+        elif caller is not None:
             mount = Mount(type="volume", source=name, volume_options=VolumeOptions(labels=labels))
             container = ContainerSpec(mounts=(mount,))
             mounting = ServiceSpec(task_template=TaskSpec(container_spec=container))
             require_own_volumes(caller, mounting, None, self._store.view, existing)
+        real = [volume for volume in existing if not _is_only_a_failed_restore(volume)]
         if request.replace and not existing:
             raise NotFound(f"there is no volume {name} to replace: check its name, or leave out --replace")
         if request.replace and real:
@@ -166,11 +168,13 @@ class VolumeBackups:
             if settings.size_bytes:
                 require_allowance(caller, view, settings.reserved_bytes)
             node = _named_node(view, request.node) or _node_for(view, backup)
-            spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
-            if backup is not None and is_path(name) and FILE_LABEL in backup.spec.labels:
-                spec = replace(spec, labels={**spec.labels, FILE_LABEL: "true"})
-            elif backup is not None and not is_path(name):
-                spec = with_former_mount(view.volumes.values(), spec, backup.spec)
+            if is_path(name):
+                require_own_path(caller, node.id, name, view)
+                spec = VolumeSpec(name=name, labels=_path_labels(caller, backup))
+            else:
+                spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
+                if backup is not None:
+                    spec = with_former_mount(view.volumes.values(), spec, backup.spec)
             source = backup or gateway_end(view, context.entry_node_id)
             return restore.begin(tx, source, spec, settings, node), node.id
 
@@ -197,11 +201,15 @@ class VolumeBackups:
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             view, volume = tx.view, tx.view.volumes.find(target.id)
+            caller = require_caller(view, ORIGIN.get())
+            require_writable(caller, volume)
             node = replacement.node_for(view, volume, None if is_its_node else _named_node(view, request.node))
+            if is_path(path) and node.id != volume.node_id:
+                require_own_path(caller, node.id, path, view)
             if other is not None:
                 return replacement.begin(tx, volume, view.volumes.find(other.id), node), node.id
             if volume.settings.size_bytes:
-                require_allowance(require_caller(view, ORIGIN.get()), view, volume.settings.size_bytes)
+                require_allowance(caller, view, volume.settings.size_bytes)
             backup = records.find_backup(callers_view(view), request.backup) if request.backup else None
             return replacement.begin(tx, volume, backup or gateway_end(view, gateway_id), node), node.id
 
@@ -231,6 +239,18 @@ def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:
         raise InvalidArgument("a path has no labels")
     if not (request.node or request.replace):
         raise InvalidArgument(f"name the host of the path, as in {on_host('NODE', excerpt(path))}")
+
+
+def _path_labels(caller: User | None, backup: Backup | None) -> dict[str, str]:
+    """Returns the labels of a path that a restore creates. A caller who is limited to stacks has to see the path.
+    For any other caller, it belongs to no stack until a project uses it."""
+    backup_labels = backup.spec.labels if backup is not None else {}
+    labels = {}
+    if caller is not None and caller.stacks:
+        labels = stacks_label(stacks_in(backup_labels) or caller.stacks)
+    if FILE_LABEL in backup_labels:
+        labels[FILE_LABEL] = "true"
+    return labels
 
 
 def _is_only_a_failed_restore(volume: VolumeInfo) -> bool:

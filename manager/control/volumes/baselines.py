@@ -16,7 +16,8 @@ from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, Baseline, Baseline
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState
 from pyswarm.common.volumes.names import is_path, split_ref
-from pyswarm.manager.access.users import callers_view, require_bind, require_caller
+from pyswarm.manager.access.users import callers_view, require_caller
+from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
@@ -96,8 +97,6 @@ class Baselines:
 def _volume(view: View, ref: str) -> Volume:
     """Returns the volume of that name, or the record of ``HOST:/PATH``."""
     hostname, name = split_ref(ref)
-    if is_path(name):
-        require_bind(require_caller(view, ORIGIN.get()))
     named = [one for one in callers_view(view).volumes.named(name) if hostname in ("", hostname_of(view, one))]
     found = [one for one in named if one.spec.name == name and one.uid and not one.restore.is_incomplete]
     found = [one for one in found if one.claims] or found
@@ -106,6 +105,7 @@ def _volume(view: View, ref: str) -> Volume:
     if len(found) > 1:
         hosts = ", ".join(sorted(hostname_of(view, one) for one in found))
         raise FailedPrecondition(f"volume {name} exists on several hosts: {hosts}")
+    require_writable(require_caller(view, ORIGIN.get()), found[0])
     return found[0]
 
 

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
@@ -28,6 +27,7 @@ from pyswarm.common.types.volume import RestoreState, VolumeUsage
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
 from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users.visibility import sees_listed
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
@@ -95,7 +95,7 @@ class VolumeControl:
         found, nodes, answers = await self._ask_for_all_stacks(node_ref, name)
         caller = require_caller(self._store.view, ORIGIN.get())
         if caller is not None and caller.stacks:
-            found = [volume for volume in found if _labels(volume).get(STACK_LABEL) in caller.stacks]
+            found = [volume for volume in found if sees_listed(caller, volume, self._store.view)]
         return found, nodes, answers
 
     async def _ask_for_all_stacks(self, node_ref: str, name: str) -> _Found:
@@ -326,11 +326,6 @@ def _ambiguous(found: Sequence[VolumeInfo]) -> str:
         f"volume {name} is on {len(hosts)} nodes ({shown}): "
         f"name one as {on_host(hosts[0] if hosts.count(hosts[0]) == 1 else 'NODE_ID', name)}"
     )
-
-
-def _labels(volume: VolumeInfo) -> dict[str, str]:
-    """The stored labels take precedence, as a node could claim any."""
-    return volume.stored.spec.labels if volume.stored is not None else volume.labels
 
 
 def _as_found(stored: Volume | None, info: VolumeInfo) -> Volume:

@@ -5,7 +5,8 @@ place. So a difference is refused when a service is created or its mounts change
 are not checked.
 
 Only the engines know some volumes that a removed stack left, so mounts that concern an isolated stack are
-compared with their labels too.
+compared with their labels too. Likewise, a mount that names an existing volume with ``o: bind`` is a bind mount,
+and needs that permission.
 """
 
 import re
@@ -20,7 +21,9 @@ from pyswarm.common.types.container import Mount
 from pyswarm.common.volumes.settings import engine_options
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.isolation import isolated_stacks
+from pyswarm.manager.access.users.rights import may_bind, require_bind
 from pyswarm.manager.access.users.volumes import (
+    bound_mount,
     contested_volumes,
     mounted_volumes,
     require_no_adoption,
@@ -46,8 +49,10 @@ class MountedVolumes:
 
     async def require(self, spec: ServiceSpec, present: Service | None) -> None:
         """Raises InvalidArgument for a mount that the ``present`` service does not have yet, and whose volume
-        exists with other options; PermissionDenied or AlreadyExists if it is another stack's."""
-        if isolated_stacks(self._store.view):
+        exists with other options; PermissionDenied or AlreadyExists if it is another stack's, or a
+        host's path that the caller may not mount."""
+        caller = require_caller(self._store.view, ORIGIN.get())
+        if isolated_stacks(self._store.view) or not may_bind(caller):
             # The names' templates are filled in on the event loop below, so their limit is checked first.
             await run_check(check_new_values, spec, present.spec if present is not None else None)
         if refused := await self.refused([(spec, present)]):
@@ -62,7 +67,7 @@ class MountedVolumes:
         limited = caller if caller is not None and caller.stacks else None
 
         def needs_owners(spec: ServiceSpec, present: Service | None) -> bool:
-            if limited:
+            if limited or not may_bind(caller):
                 return _has_new_volumes(spec, present)
             return bool(contested_volumes(self._store.view, spec, present.spec if present is not None else None))
 
@@ -91,6 +96,8 @@ class MountedVolumes:
                     require_own_volumes(limited, spec, before, self._store.view, volumes)
                 else:
                     require_no_adoption(self._store.view, spec, before, volumes)
+                if not may_bind(caller) and (source := bound_mount(spec, before, self._store.view, volumes)):
+                    require_bind(caller, f"volume {excerpt(source)}, which is a bind mount,")
             except (AlreadyExists, PermissionDenied) as exc:
                 return spec, exc
             for node, volume in there:

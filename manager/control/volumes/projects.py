@@ -6,13 +6,13 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.errors import InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
-from pyswarm.common.types import User
+from pyswarm.common.types import User, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
-from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import MAX_PAUSE_S
-from pyswarm.manager.access.users import require_bind, require_caller
+from pyswarm.manager.access.users import require_caller, sees
 from pyswarm.manager.access.users.allowance import require_allowance
+from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
@@ -52,14 +52,10 @@ class ProjectDataControl:
 
         def build(tx: Transaction) -> ProjectData:
             caller, volumes = _caller(tx.view, project), data.volumes_of(tx.view, project)
-            # Such a user must not pause the containers of others.
-            is_limited = caller is not None and bool(caller.stacks)
-            shared = [each for each in volumes if is_limited and data.is_shared(tx.view, each, project)]
-            begun = backup.begin(
-                tx, project, [each for each in volumes if each not in shared], wanted, measurements
-            )
-            reason = "services of other stacks keep data in it too"
-            refused = (data.with_newest_backup(tx.view, each, reason) for each in shared)
+            shared = _shared_with_others(tx.view, caller, project)
+            own = [volume for volume in volumes if volume not in shared]
+            begun = backup.begin(tx, project, own, wanted, measurements)
+            refused = (data.with_newest_backup(tx.view, volume, choice.OF_OTHER_STACKS) for volume in shared)
             return replace(begun, left_out=(*begun.left_out, *refused))
 
         return object_reply(await self._store.update(build, reason="project backup"))
@@ -69,11 +65,11 @@ class ProjectDataControl:
         """What a restore would put back, or else the one that is in progress."""
         await self._raft.read_barrier()
         view = self._store.view
-        _caller(view, request.name)
+        caller = _caller(view, request.name)
         if (running := restore.running_for(view, request.name)) is not None:
             return object_reply(ProjectData(operations=(running.id,)))
         wanted = decoded(request.options, ProjectRestoreRequest)
-        return object_reply(choice.choose(view, request.name, wanted).plan)
+        return object_reply(_choose(view, caller, request.name, wanted).plan)
 
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
@@ -83,19 +79,41 @@ class ProjectDataControl:
 
         def build(tx: Transaction) -> ProjectData:
             caller = _caller(tx.view, project)
-            plan, sources = choice.choose(tx.view, project, wanted)
+            plan, sources = _choose(tx.view, caller, project, wanted)
             if plan.waits_for:
                 return plan
             if not sources:
                 raise NotFound(f"there is nothing to restore for project {excerpt(project)}")
-            if any(is_path(volume.spec.name) for volume, _ in sources):
-                require_bind(caller)
-            if size_bytes := sum(v.settings.size_bytes for v, source in sources if isinstance(source, Backup)):
-                require_allowance(caller, tx.view, size_bytes)
             op = restore.begin(tx, project, sources, wanted.replaced, stays_stopped=wanted.stay_stopped)
             return replace(plan, operations=(op.id,))
 
         return object_reply(await self._store.update(build, reason="project restore"))
+
+
+def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.Choice:
+    """Returns what a restore puts back. Raises PermissionDenied if the caller may not do that, so that a plan is
+    refused like the restore, and before a rollback has changed anything."""
+    withheld = {volume.id for volume in _shared_with_others(view, caller, project)}
+    chosen = choice.choose(view, project, wanted, withheld)
+    size_bytes = 0
+    for volume, source in chosen.sources:
+        require_writable(caller, volume)
+        if isinstance(source, Backup):
+            size_bytes += volume.settings.size_bytes
+    if size_bytes:
+        require_allowance(caller, view, size_bytes)
+    return chosen
+
+
+def _shared_with_others(view: View, caller: User | None, project: str) -> list[Volume]:
+    """Returns the project's volumes that a caller who is limited to stacks must leave alone. A backup would pause
+    the containers of another stack, and a restore would replace its data."""
+    if caller is None or not caller.stacks:
+        return []
+    volumes = data.volumes_of(view, project)
+    return [
+        volume for volume in volumes if data.is_shared(view, volume, project) or not sees(caller, volume, view)
+    ]
 
 
 def _caller(view: View, project: str) -> User | None:

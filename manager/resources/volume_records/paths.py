@@ -34,6 +34,7 @@ from pyswarm.manager.resources.volume_records.locations import follows_by_name, 
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
 from pyswarm.manager.resources.volume_records.outdated import remember_removed
+from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
 from pyswarm.manager.resources.volume_records.settings import check_settings
 
 #: By the name of a service, and by path.
@@ -99,7 +100,7 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
     for name, own in uses.items():
         for path in {innermost(records, each) for each in own} - {""}:
             records[path] = _with_claims(records[path], _claims_of(tx.view, name, node_id))
-    for volume in records.values():
+    for volume in with_stacks(tx.view, records):
         if volume != tx.view.volumes.get(volume.id):
             put_volume(tx, volume)
 

@@ -30,6 +30,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, STACKS_LABEL, stacks_in, stacks_label
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import defaults, records, sets
 from pyswarm.manager.volume_data.backupstores import choose_repository, grant
@@ -43,6 +44,8 @@ _PREPARING, _CAPTURING, _COPYING, _RECORDING = "choosing a store", "capturing", 
 _UNPAUSE_S = 0.25
 _MAX_ERROR_CHARS = 400
 _MAX_NAMED = 3
+#: The labels of a volume that its backups have too.
+_KEPT_LABELS = (STACK_LABEL, STACKS_LABEL, FILE_LABEL)
 _KEY_REMINDER = (
     "without this swarm, only its recovery key opens the backup: keep the output of 'pyswarm backup key' elsewhere"
 )
@@ -179,7 +182,7 @@ def _data_for(tx: Transaction, volume: Volume, max_pause_s: float) -> _Data:
     spec = BackupSpec(
         name=volume.spec.name,
         hostname=hostname_of(tx.view, volume),
-        labels={key: text for key, text in volume.spec.labels.items() if key in (STACK_LABEL, FILE_LABEL)},
+        labels={key: text for key, text in volume.spec.labels.items() if key in _KEPT_LABELS},
         settings=volume.settings,
         image_mount=volume.spec.image_mount,
     )
@@ -207,10 +210,17 @@ def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
     return OperationSpec(
         kind=records.BACKUP,
         name=on_host(data.spec.hostname, abridged([each.spec.name for each in members], _MAX_NAMED)),
-        # Users who are limited to a stack must not learn of the volumes of another.
-        labels=data.spec.labels if all(each.spec.labels == data.spec.labels for each in members) else {},
+        labels=_labels_of_set([member.spec.labels for member in members]),
         volumes=tuple(volume.id for volume in volumes),
     )
+
+
+def _labels_of_set(members: Sequence[dict[str, str]]) -> dict[str, str]:
+    """Returns the labels of the operation that backs up volumes with these labels. They name the stacks of all
+    members, so that a user who is limited to one stack does not learn of the volumes of another."""
+    if all(labels == members[0] for labels in members):
+        return members[0]
+    return stacks_label(stack for labels in members for stack in stacks_in(labels) or {NO_STACK})
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:

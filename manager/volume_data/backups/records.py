@@ -14,6 +14,7 @@ from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.path_stacks import STACKS_LABEL
 from pyswarm.manager.volume_data.operations.steps import Wait, completed, data_of, unfinished
 
 #: The kinds of operations.
@@ -155,8 +156,8 @@ def find_backup(view: View, ref: str) -> Backup:
 
 
 def stack_label(labels: dict[str, str]) -> dict[str, str]:
-    """Only the label that names the stack, if there is one."""
-    return {STACK_LABEL: labels[STACK_LABEL]} if STACK_LABEL in labels else {}
+    """Returns only the labels that say to which stacks a volume or path belongs."""
+    return {key: text for key, text in labels.items() if key in (STACK_LABEL, STACKS_LABEL)}
 
 
 def summary(backups: Sequence[Backup]) -> str:

@@ -1,6 +1,6 @@
 """Chooses what each volume of a project gets in a restore. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import NamedTuple
 
 from pyswarm.common.errors import NotFound
@@ -17,6 +17,9 @@ from pyswarm.manager.volume_data.operations.path_targets import recorded_inside
 from pyswarm.manager.volume_data.projects import data
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 
+#: Why a user who is limited to stacks gets no backup or restore of a volume.
+OF_OTHER_STACKS = "services of other stacks keep data in it too"
+
 
 class Choice(NamedTuple):
     """``sources`` has the volumes of the plan's parts, each with its backup or its replaced data."""
@@ -25,8 +28,9 @@ class Choice(NamedTuple):
     sources: list[tuple[Volume, Backup | Volume]]
 
 
-def choose(view: View, project: str, request: ProjectRestoreRequest) -> Choice:
-    """Raises NotFound if a backup that was asked for cannot be used: the rest would not fit without it."""
+def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()) -> Choice:
+    """Returns what each volume gets, except for those whose data the caller may not touch (``withheld_ids``).
+    Raises NotFound if a backup that was asked for cannot be used: the rest would not fit without it."""
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):
         return Choice(ProjectData(waits_for=running), [])
@@ -43,7 +47,9 @@ def choose(view: View, project: str, request: ProjectRestoreRequest) -> Choice:
         name, copy = data.shown(view, volume), next(iter(chooser.copies(volume)), None)
         kept_id = volume_id(volume.node_id, replacement.kept_name(volume.spec.name, request.replaced))
         source = view.volumes.get(kept_id) if request.replaced else copy.backup if copy is not None else None
-        if source is None:
+        if volume.id in withheld_ids:
+            left_out.append(Part(volume=name, reason=OF_OTHER_STACKS))
+        elif source is None:
             left_out.append(Part(volume=name, reason=_why_none(request)))
         elif is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
             left_out.append(Part(volume=name, reason=f"it contains {inner[0].spec.name}, which is kept by itself"))

@@ -26,6 +26,7 @@ from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import NotLeader
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.security.node_proof import sign_proof
+from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.types import (
     Cluster,
     ManagerStatus,
@@ -36,11 +37,13 @@ from pyswarm.common.types import (
     NodeSpec,
     NodeState,
     NodeStatus,
+    User,
     timestamp,
 )
 from pyswarm.common.types.node import Resources, VolumeSpace
 from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
+from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.handler_table import HANDLERS, Context
 from pyswarm.manager.control.servicer import ControlServicer
@@ -101,11 +104,16 @@ class _Killed(Exception):
 class _DirectClient(ControlClient):
     """Calls the handlers of the present leader without gRPC."""
 
+    #: Whom the handlers take for the caller, in place of root.
+    origin: Origin | None = None
+
     def __init__(self, servicer: Callable[[], ControlServicer], node_id: str) -> None:
         self._servicer, self._node_id, self._stale = servicer, node_id, False
 
     async def call(self, call: Any, request: Any, *, timeout_s: float | None = None) -> Any:
         context = Context(timeout_s or call.timeout_s, "", self._node_id, None)
+        if self.origin is not None:
+            ORIGIN.set(self.origin)
         while True:
             with suppress(NotLeader):
                 return await HANDLERS[call].method(self._servicer()._owners[call], request, context)
@@ -263,6 +271,19 @@ class World:
         output = result.output + (str(error) if isinstance(error, CliError) else "")
         assert "internal error" not in output, output
         return Outcome(result.exit_code == 0, output)
+
+    @contextmanager
+    def as_user(self, user: User) -> Iterator[None]:
+        """Runs commands with a user's stacks and permissions. The roles of routes and calls are not checked."""
+
+        def add(tx: Transaction) -> None:
+            cluster = tx.view.clusters.find(self._pki.cluster_id)
+            access = replace(cluster.access, users=(replace(user, certificate=user.name),))
+            tx.update(replace(cluster, access=access))
+
+        self.run(self.store.update(add))
+        with mock.patch.object(_DirectClient, "origin", Origin(f"user {user.name}", certificate=user.name)):
+            yield
 
     def back_up_swarm(self) -> bytes:
         return self.store.snapshot()()

@@ -16,6 +16,7 @@ from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.project_data import capture
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.types import User
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.tasks.deployments.history import history_of
@@ -198,8 +199,7 @@ def test_data_that_another_service_uses_is_not_restored(world: World) -> None:
     (command,) = re.findall(r"'pyswarm (volume restore [^']*)'", output)
     ok(world, *command.split())
     assert found(world) == {(1,)}
-    limited = mock.Mock(stacks=("app",))
-    with mock.patch("pyswarm.manager.control.volumes.projects.require_caller", return_value=limited):
+    with world.as_user(User(name="ann", role="operator", stacks=("app",))):
         outcome = world.pyswarm("compose", "backup")
     assert (outcome.is_ok, "other stacks keep data in it too" in outcome.output) == (False, True)
 
