@@ -32,6 +32,12 @@ def escaped(text: str, keep: str = "") -> str:
     return _REST.sub(written, text)
 
 
+def has_control_characters(text: str) -> bool:
+    """Returns whether ``escaped`` would change the text. Unlike ``str.isprintable``, this accepts the spaces and
+    joiners that are part of ordinary writing, such as the ideographic space and the Persian non-joiner."""
+    return _REST.search(text) is not None
+
+
 def abridged(names: Sequence[str], limit: int = 10) -> str:
     """The first ``limit`` names, and how many more there are."""
     more = len(names) - limit

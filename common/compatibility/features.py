@@ -109,3 +109,5 @@ MOVED_OUT_VOLUMES: Final = 6
 PORT_HOSTS: Final = 6
 #: Nodes compare the files of recorded paths, and write the edits that a user sends to them.
 PATH_EDITS: Final = 6
+#: Paths with the spaces and joiners of any script have records. An earlier manager would drop such a record.
+PATH_SPELLINGS: Final = 6

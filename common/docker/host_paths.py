@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from pathlib import PurePosixPath
 
 from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.text import has_control_characters
 
 _WITHOUT_DATA = ("/dev", "/proc", "/run", "/sys", "/var/run", "/etc/localtime", "/etc/timezone", "/lib/modules")
 #: By their parents.
@@ -33,7 +34,7 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
     of its users."""
     if not source.startswith("/") or source.startswith("//") or source != posixpath.normpath(source):
         return "is not an absolute path in its shortest form"
-    if not source.isprintable():
+    if has_control_characters(source):
         return "has control characters"
     if "{{" in source:
         return "is a template"

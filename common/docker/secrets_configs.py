@@ -6,6 +6,7 @@ from typing import Literal
 import msgspec
 
 from pyswarm.common.docker.file_limits import MAX_NAME_BYTES, MAX_PATH_BYTES, SECRETS_FOLDER
+from pyswarm.common.text import has_control_characters
 from pyswarm.common.types import Config, ContainerSpec, FileTarget, Secret
 
 FileKind = Literal["secret", "config"]
@@ -56,7 +57,7 @@ def container_path(kind: FileKind, target: str) -> str:
 
     Raises ValueError for one that names no file, or that could lead elsewhere.
     """
-    if not target.isprintable():
+    if has_control_characters(target):
         raise ValueError("it has characters that cannot be shown")
     if ".." in target.split("/"):
         raise ValueError('".." is not allowed in it')

@@ -83,3 +83,5 @@ class Host(Object, frozen=True):
     #: Whether paths can be recorded on it.
     keeps_paths: bool = False
     path_details: tuple[PathDetails, ...] = ()
+    #: Whether all managers record paths with unusual spaces and joiners. The same for every node.
+    keeps_any_spelling: bool = False

@@ -5,6 +5,7 @@ from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.text import has_control_characters
 
 #: ssh puts these names into the shell commands of its configuration, such as ProxyCommand.
 _NAME = re.compile(r"(?!-)[\w.:@%+-]+")
@@ -34,7 +35,7 @@ def parse_address(url: str) -> Address:
         raise CliError(f"invalid host {url}: it needs a valid hostname or IP address")
     if address.user and not _NAME.fullmatch(address.user):
         raise CliError(f"invalid host {url}: set such a user name with User in ssh's configuration")
-    if parts.query or parts.fragment or not address.path.isprintable():
+    if parts.query or parts.fragment or has_control_characters(address.path):
         raise CliError(f"invalid host {url}: only the path of a socket may follow the port")
     # The patterns in ssh's configuration tell capitals from small letters, and urlsplit does not keep them.
     start = parts.netloc.lower().rfind(address.host.lower())

@@ -87,6 +87,7 @@ class HostSearch:
             states = without_outdated(view, node.id, query.paths, host.paths)
             host = replace(host, paths=states, keeps_paths=node.id in keeping, path_details=tuple(details))
             has_room = tuple(not Capacity(view, [node]).obstacle(group, node.id) for group in groups)
+            host = replace(host, keeps_any_spelling=self._store.can_store(features.PATH_SPELLINGS))
             hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
         return list_reply(hosts)
 

@@ -11,7 +11,7 @@ from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.text import one_line
+from pyswarm.common.text import escaped
 from pyswarm.common.types import Node, Task, TaskState, Volume, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.volume import VolumeSettings
@@ -144,7 +144,8 @@ def is_in_place(volume: Volume, info: PathInfo) -> bool:
 
 
 def _mount_point(info: PathInfo) -> str:
-    return one_line(info.mount_point, _MAX_PATH_CHARS)
+    # The node compares this with its own text, so spaces at its end have to stay.
+    return escaped(info.mount_point[:_MAX_PATH_CHARS])
 
 
 def as_inspected(volume: Volume, info: PathInfo) -> Volume:

@@ -17,6 +17,7 @@ from pyswarm.common.types import ConfigReference, ContainerSpec, FileTarget, Sec
         ("secret", "//etc/key", "/etc/key"),
         ("secret", "/run/secrets/token", "/run/secrets/token"),
         ("secret", "schlüssel 1", "/run/secrets/schlüssel 1"),
+        ("config", "/設定\u3000一", "/設定\u3000一"),
         ("secret", "..a", "/run/secrets/..a"),
         ("config", "app.conf", "/app.conf"),
         ("config", "/etc/app.conf", "/etc/app.conf"),

@@ -10,6 +10,7 @@ from pyswarm.common.docker.host_paths import why_left_out
     [
         "/srv", "/srv/app/data", "/opt/app", "/mnt/docker-volumes/app/db.sqlite", "/var/lib/app", "/var/www",
         "/etcetera", "/home/ann/app/.config", "/root/app", "/srv/my files", "/srv/.hidden", "/var/lib/dockerish",
+        "/srv/写真\u3000旅行", "/srv/می\u200cشود", "/srv/no\u00a0break",
     ],
 )  # fmt: skip
 def test_a_path_for_data_is_not_left_out(path: str) -> None:
@@ -38,6 +39,7 @@ def test_a_path_for_data_is_not_left_out(path: str) -> None:
         ("/srv/app/", "shortest form"),
         ("srv", "absolute"),
         ("/srv/a\nb", "control characters"),
+        ("/srv/a\u202eb", "control characters"),
         ("/srv/{{.Task.Slot}}", "template"),
     ],
 )

@@ -174,6 +174,11 @@ def _host(node: api.Host, paths: Sequence[str], hostname_counts: Counter[str]) -
     else:
         constraint = f"node.id=={node.id}"
     # A node that does not answer has no states, and managers of release 0.4 send no details.
+    path_details = dict(zip(paths, node.path_details, strict=False))
+    for path, details in path_details.items():
+        if not (node.keeps_any_spelling or path.isprintable()):
+            reason = "has a character that managers of release 0.5 do not accept; upgrade them"
+            path_details[path] = msgspec.structs.replace(details, left_out=reason)
     return Host(
         id=node.id,
         name=node.hostname or node.id,
@@ -181,7 +186,7 @@ def _host(node: api.Host, paths: Sequence[str], hostname_counts: Counter[str]) -
         why_unavailable=node.state,
         error=node.error,
         path_states=dict(zip(paths, node.paths, strict=False)),
-        path_details=dict(zip(paths, node.path_details, strict=False)),
+        path_details=path_details,
         can_fill_volumes=not node.outdated,
         can_record_paths=node.keeps_paths,
     )
