@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.env import require_root
-from support.volume_files import described, fill, has_holes
+from support.volume_files import described, fill, has_holes, set_default_acl
 
 from pyswarm.agent.volumes.backups.jobs import pack, unpack
 from pyswarm.common.system.programs import ProgramFailed
@@ -54,6 +54,7 @@ def _crafted(*members: tuple[str, bytes, str]) -> bytes:
 
 
 async def test_an_archive_keeps_everything(archive: bytes, tmp_path: Path, target: Path) -> None:
+    set_default_acl(target)
     await unpack(_pieces(archive), target)
     assert described(target) == described(tmp_path / "source")
     assert has_holes(target)

@@ -15,11 +15,12 @@ from support import conda_forge
 from support.env import require_binary, require_root, wait_until
 from support.etcd_lab import free_port
 from support.sized_volumes import volume_store
-from support.volume_files import described, fill, has_holes
+from support.volume_files import described, fill, has_holes, set_default_acl
 
 from pyswarm.agent.volumes.backups.copies import devices_in
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system.attributes import remove_acls
 from pyswarm.common.system.programs import ProgramFailed, started
 from pyswarm.common.volumes.settings import MIB
 
@@ -70,6 +71,7 @@ async def test_a_restore_has_everything_but_devices(
     expected = described(fill(source))
     del expected["größe [1] ?"]
     snapshot = await restic.backup(source, "data", await devices_in(source), _no_progress)
+    set_default_acl(tmp_path / "target")
     await restic.restore(snapshot, tmp_path / "target", _no_progress)
     assert described(tmp_path / "target") == expected
     assert has_holes(tmp_path / "target") or program == "/usr/bin/restic"
@@ -113,6 +115,7 @@ async def test_sparse_files_fit_into_a_volume_that_is_smaller_than_they_seem(
     os.link(large, source / "link")
     os.chown(large, 999, 998)
     os.setxattr(large, "user.a", b"\xff")
+    remove_acls(large)
     large.chmod(0o4750)
     snapshot = await restic.backup(source, "data", (), _no_progress)
     async with volume_store(tmp_path / "volumes") as store:

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from support.volume_files import described, fill, set_default_acl
 
 from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.moves import changed, rsync
@@ -101,6 +102,13 @@ async def test_a_copy_keeps_owners_modes_xattrs_links_and_holes(source: Path, ta
     assert (target / odd).samefile(target / "file")
     assert [os.readlink(target / name) for name in ("link", "up")] == ["/etc/passwd", "../../x"]
     assert (target / "sparse").stat().st_blocks * 512 < MIB
+
+
+async def test_a_copy_inherits_no_acl(source: Path, target: Path) -> None:
+    fill(source)
+    set_default_acl(target)
+    await copy(source, target)
+    assert described(target) == described(source)
 
 
 async def test_the_last_round_finds_a_change_that_kept_size_and_time(source: Path, target: Path) -> None:

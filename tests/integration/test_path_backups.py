@@ -8,6 +8,7 @@ import msgspec
 import pytest
 from support.env import require_binary
 from support.path_host import PathHost
+from support.volume_files import described, fill, set_default_acl
 
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.types import VolumeInfo
@@ -49,6 +50,19 @@ async def test_a_directory_comes_back_with_owners_and_modes_and_without_its_shar
     await copy(host, str(app), new)
     assert [os.listdir(new.parent), os.listdir(new)] == [["app"], ["tool"]]
     assert [attributes(new), attributes(new / "tool")] == [(70, 71, 0o2770), (70, 71, 0o750)]
+
+
+@pytest.mark.parametrize("exists", [False, True])
+async def test_restored_files_inherit_no_acl(host: PathHost, exists: bool) -> None:
+    app, new = fill(host.srv / "app"), host.srv / "new"
+    (app / "program").unlink()
+    set_default_acl(host.srv)
+    if exists:
+        new.mkdir()
+    await copy(host, str(app), new)
+    for directory in (app, new):
+        os.utime(directory, (0, 0))
+    assert described(new) == described(app)
 
 
 async def test_a_single_file_comes_back_as_a_file(host: PathHost) -> None:

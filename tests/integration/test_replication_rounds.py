@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from support.replica_hosts import SIZE_BYTES, ReplicaCluster, replica_cluster
+from support.volume_files import described, set_default_acl
 
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.clock import SystemClock
@@ -63,6 +64,19 @@ async def test_rounds_send_only_changes_and_the_promoted_copy_is_the_same(hosts:
     assert hosts.volumes[1].store.names() == ["data"]
     with pytest.raises(FailedPrecondition, match="is newer than the sender's"):
         await copy(hosts, volume)
+
+
+async def test_the_files_of_a_copy_do_not_inherit_the_default_acl_of_the_volume(hosts: ReplicaCluster) -> None:
+    volume, live = await hosts.create(), hosts.live(0)
+    (live / "private").mkdir()
+    (live / "private" / "first").write_bytes(os.urandom(MIB))
+    set_default_acl(live)
+    await copy(hosts, volume)
+    (live / "private" / "second").touch()
+    (live / "shared").touch()
+    await copy(hosts, volume)
+    await run(hosts, promote_order(volume, hosts.ids[1]))
+    assert described(hosts.live(1)) == described(live)
 
 
 @pytest.mark.long

@@ -14,6 +14,11 @@ _ACL = struct.pack("<I", 2) + b"".join(
 _NET_RAW_CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
 
 
+def set_default_acl(directory: Path) -> None:
+    """Has all that is created in the directory from now on inherit an ACL."""
+    os.setxattr(directory, "system.posix_acl_default", _ACL)
+
+
 def fill(directory: Path) -> Path:
     """Creates the files, as root."""
     (directory / "base" / "empty").mkdir(parents=True)
@@ -32,7 +37,9 @@ def fill(directory: Path) -> Path:
     with open(directory / "sparse", "wb") as sparse:
         sparse.seek(HOLE_BYTES)
         sparse.write(b"end")
-    os.setxattr(directory / "base", "system.posix_acl_default", _ACL)
+    (directory / "shared").touch()
+    os.setxattr(directory / "shared", "system.posix_acl_access", _ACL)
+    set_default_acl(directory / "base")
     os.setxattr(directory, "user.top", b"yes")
     os.chown(directory, 999, 999)
     directory.chmod(0o700)

@@ -21,6 +21,7 @@ import msgspec
 from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.system.attributes import remove_acls
 from pyswarm.common.text import excerpt
 
 #: restic's smallest chunk, which is what its chunker makes of zeros.
@@ -177,6 +178,8 @@ def _write_sparsely(file: BinaryIO, data: bytes) -> None:
 def _set_attributes(path: Path, node: _Node) -> None:
     # The owner comes first, because changing it clears the setuid bit and file capabilities.
     os.chown(path, node.uid, node.gid)
+    # restic has given the file's directory its default ACL already.
+    remove_acls(path)
     for attribute in node.extended_attributes or ():
         # As restic does: another file system may not know the attribute.
         with suppress(OSError):

@@ -20,6 +20,7 @@ from pyswarm.common.backupstores.rest import LIST_TYPE
 from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.ids import new_id
+from pyswarm.common.system.attributes import copy_attributes, remove_acls
 from pyswarm.common.system.programs import NO_DEVICES, PIECE_BYTES, ProgramFailed, output_of
 from pyswarm.common.text import excerpt
 from pyswarm.common.types.backup import Snapshot
@@ -171,6 +172,7 @@ class VolumeRepository:
         if not path:
             require_room(snapshot.size_bytes - sum(sparse.values()))
         dumped = [] if keeps_holes else list(sparse)
+        remove_acls(target)
         root = target / f".restore-{new_id()}"
         (root / "restored").mkdir(mode=0o700, parents=True)
         options = [*_selection(path, [file.path for file in dumped]), *(["--sparse"] if keeps_holes else [])]
@@ -267,8 +269,7 @@ def _move_up(root: Path, target: Path) -> None:
     with os.scandir(restored) as entries:
         for entry in entries:
             os.rename(entry.path, target / entry.name)
-    os.chown(target, status.st_uid, status.st_gid)
-    shutil.copystat(restored, target)
+    copy_attributes(restored, target)
     restored.rmdir()  # fails, rather than losing a file that was not moved
     shutil.rmtree(root)
     os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns))

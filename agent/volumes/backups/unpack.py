@@ -14,6 +14,7 @@ from pathlib import PurePosixPath
 from typing import IO, Self, cast
 
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system.attributes import remove_acls
 from pyswarm.common.text import excerpt
 from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
@@ -57,6 +58,7 @@ class _Member(tarfile.TarInfo):
 
 def _unpack() -> None:
     source = _Input()
+    remove_acls(PurePosixPath("/"))
     # The directories that are being filled. They get their attributes last, or their files would change the
     # modification time and inherit default ACLs.
     parents: list[tuple[PurePosixPath, tarfile.TarInfo]] = []
@@ -116,6 +118,8 @@ def _set_attributes(path: PurePosixPath, member: tarfile.TarInfo) -> None:
     # The owner comes first, because changing it clears the setuid bit and file capabilities.
     os.chown(path, member.uid, member.gid, follow_symlinks=False)
     if not member.issym():
+        # An archive may name a file after it has left the file's directory, which has its default ACL by then.
+        remove_acls(path)
         os.chmod(path, member.mode & 0o7777)
     for key, value in member.pax_headers.items():
         name = key.removeprefix(_XATTR).replace("%3D", "=").replace("%25", "%")

@@ -5,10 +5,8 @@ could replace one by a link at any time. So each is opened without following lin
 descriptor. All calls block.
 """
 
-import errno
 import hashlib
 import os
-import shutil
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -16,6 +14,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.paths.inspection import LOST_AND_FOUND, STAGING_PREFIX
 from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.system.attributes import copy_attributes, remove_xattr
 from pyswarm.common.system.durable import rename_durably
 
 _DATA = "data"
@@ -126,9 +125,7 @@ class Staging:
                 if name != LOST_AND_FOUND:
                     self._require_free(target / name)
                 os.rename(data / name, target / name)
-            status = data.stat()
-            os.chown(target, status.st_uid, status.st_gid)
-            shutil.copystat(data, target)
+            copy_attributes(data, target)
 
     def _rename(self, source: Path, target: Path) -> None:
         self._require_free(target)
@@ -152,8 +149,4 @@ def _remove_if_empty(target: Path) -> None:
 def _drop_privileges(file: os.DirEntry[str]) -> None:
     if (mode := file.stat(follow_symlinks=False).st_mode) & _PRIVILEGES:
         os.chmod(file, stat.S_IMODE(mode) & ~_PRIVILEGES)
-    try:
-        os.removexattr(file, "security.capability")
-    except OSError as exc:
-        if exc.errno not in (errno.ENODATA, errno.ENOTSUP):
-            raise
+    remove_xattr(Path(file), "security.capability")

@@ -10,7 +10,9 @@ from asyncio.subprocess import PIPE
 from collections.abc import AsyncIterable, Awaitable, Callable
 from pathlib import Path
 
+from pyswarm.agent.volumes.replication.default_acl import with_default_acl_last
 from pyswarm.common.errors import FailedPrecondition, Unavailable
+from pyswarm.common.system.attributes import DEFAULT_ACL, read_xattr
 from pyswarm.common.system.programs import (
     MAX_ERROR_CHARS,
     PIECE_BYTES,
@@ -39,9 +41,22 @@ class ParentMissing(Unavailable):
 async def send(snapshot: Path, parent: Path | None, write: Callable[[bytes], Awaitable[None]]) -> None:
     """Writes the stream of a snapshot, or of its difference from ``parent``."""
     argv = [require_program("btrfs"), "-q", "send", *(("-p", parent) if parent else ()), snapshot]
+    acl = read_xattr(snapshot, DEFAULT_ACL)
+    parent_has_acl = parent is not None and read_xattr(parent, DEFAULT_ACL) is not None
     async with started(argv) as sender:
-        while data := await sender.stdout.read(PIECE_BYTES):
-            await write(data)
+        if acl is None and not parent_has_acl:
+            while data := await sender.stdout.read(PIECE_BYTES):
+                await write(data)
+            return
+        # Most commands are a few bytes long, and each write is a message to the other node.
+        piece = bytearray()
+        async for command in with_default_acl_last(sender.stdout, acl, parent_has_acl=parent_has_acl):
+            piece += command
+            if len(piece) >= PIECE_BYTES:
+                await write(bytes(piece))
+                piece.clear()
+        if piece:
+            await write(bytes(piece))
 
 
 async def receive(stream: AsyncIterable[bytes], directory: Path, name: str) -> None:
