@@ -149,7 +149,7 @@ class ControlServicer:
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             NotifyControl(store, raft, clock, identity.node_id),
             OperationControl(store, raft, clock, volumes, progress),
-            ProjectHistory(store, raft, locks),
+            ProjectHistory(store, raft, locks, image_copies),
             ProjectRollback(
                 store, raft, clock, locks=locks, check=check, copies=image_copies, auditor=self.auditor
             ),

@@ -72,7 +72,8 @@ def _short(commit: str) -> str:
 def rollback(client: Client, number: int | None, data: bool, dry_run: bool, force: bool) -> None:
     """Return to the last healthy deployment before the present one, or to NUMBER, as a rolling update.
 
-    It needs no files, build or registry. No job runs, and services that were added since are removed.
+    It needs no files, build or registry. No job runs, and services that were added since are removed. After
+    a rollback without --data, one with --data and no NUMBER takes the data back to that same deployment.
     """
     project = project_name()
     if dry_run:
@@ -115,8 +116,9 @@ def _show(
     plan, restoring = plan_rollback(client, project, number, with_data=with_data), None
     if with_data and not plan.backups:
         raise CliError(
-            f"no backup was taken on leaving deployment {plan.number}: roll back without --data, and choose "
-            f"another backup with 'pyswarm compose -p {project} restore --at TIME'"
+            f"no backup was taken on leaving deployment {plan.number}, so nothing was rolled back: "
+            f"'pyswarm compose -p {project} history' shows which deployments have one, and "
+            f"'pyswarm compose -p {project} restore --at TIME' restores the data of another time"
         )
     if with_data and not plan.replaced:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)

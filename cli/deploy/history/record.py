@@ -93,6 +93,8 @@ def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
     for target in (each for each in history if each["IsRollbackTarget"]):
         if present["RollbackTo"] == target["Number"]:
             yield f"To try again: {compose} rollback{' --data' if present['WithData'] else ''} {target['Number']}"
+            if target["Backups"] and not present["WithData"]:
+                yield f"To return to its data too: {compose} rollback --data {target['Number']}"
             return
         yield f"To return to deployment {target['Number']}: {compose} rollback"
         if target["Backups"]:

@@ -20,13 +20,14 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
 from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.projects.builds import Build, gone_builds, needed_builds
 from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.tasks.deployments import records
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, rollback_target
 from pyswarm.manager.tasks.deployments.snapshot import Snapshot, take_snapshot
-from pyswarm.manager.tasks.images.holders import holders, is_local
+from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.records import BACKUP
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.manager.volume_data.projects import restore
@@ -42,10 +43,11 @@ _MAX_BACKUPS = 1000
 class ProjectHistory:
     """Runs on the leader only; every method may raise NotLeader."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, locks: ProjectLocks) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, locks: ProjectLocks, copies: ImageCopies) -> None:
         self._store = store
         self._raft = raft
         self._locks = locks
+        self._copies = copies
 
     @handles(calls.LIST_DEPLOYMENTS)
     async def listed(self, request: pb.DeploymentRequest, _context: Context) -> pb.ListReply:
@@ -54,7 +56,13 @@ class ProjectHistory:
         view, lock = callers_view(self._store.view), self._locks.held(request.name)
         if not (history := history_of(view, request.name)):
             await self._store.require_readers(features.DEPLOYMENTS)
-        return list_reply(_info(view, history, each, lock.token if lock else None) for each in history)
+        needed = [needed_builds(view, deployment) for deployment in history]
+        infos = [_info(view, history, deployment, lock.token if lock else None) for deployment in history]
+        gone = await gone_builds(self._copies, set[Build]().union(*needed))
+        return list_reply(
+            replace(info, missing_images=tuple(sorted({build.image for build in builds & gone})))
+            for info, builds in zip(infos, needed, strict=True)
+        )
 
     @handles(calls.CREATE_DEPLOYMENT)
     async def begin(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
@@ -147,10 +155,6 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
         state = "interrupted"
     elif deployment.state is DeploymentState.STARTING and deployment is not history[-1]:
         state = "replaced"
-    # Nodes report the images of services only after some seconds.
-    in_use = (spec for service in view.services.values() for spec in (service.spec, service.previous_spec))
-    known = holders(view.nodes.values()).keys() | {spec.pyswarm.image_key for spec in in_use if spec is not None}
-    local = filter(is_local, deployment.spec.services)
     backups = [b for b in view.backups.values() if b.original_id in deployment.backups and b.may_be_intact]
     storing = (op.result.split() for op in unfinished(view) if op.spec.kind == BACKUP and not op.error)
     are_usable = {backup.original_id for backup in backups}.union(*storing).issuperset(deployment.backups)
@@ -164,7 +168,6 @@ def _info(view: View, history: Sequence[Deployment], deployment: Deployment, tok
         is_rollback_target=deployment is rollback_target(history),
         backups=tuple(sorted(deployment.backups)) if are_usable else (),
         backed_up_at=max(times, default=None),
-        missing_images=tuple(sorted({spec.image for spec in local if spec.pyswarm.image_key not in known})),
     )
 
 

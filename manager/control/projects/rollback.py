@@ -23,6 +23,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.networks import add_network
+from pyswarm.manager.control.projects.builds import is_gone, needed_builds
 from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.secrets_configs import FileControl
@@ -31,10 +32,9 @@ from pyswarm.manager.control.stack_check import StackCheck
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.tasks.deployments.history import attempts, history_of
-from pyswarm.manager.tasks.deployments.rollback import plan_rollback, to_store
+from pyswarm.manager.tasks.deployments.rollback import find_target, plan_rollback, to_store
 from pyswarm.manager.tasks.deployments.snapshot import files_of, newest_named
 from pyswarm.manager.tasks.images import ImageCopies
-from pyswarm.manager.tasks.images.holders import is_local
 from pyswarm.manager.volume_data.projects import restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -71,11 +71,12 @@ class ProjectRollback:
         require_project(self._store.view, request.name)
         await self._store.require_readers(features.DEPLOYMENTS)
         plan = await self._checked(request)
-        builds = (step.wanted for step in plan.services if step.has_other_image and not step.wanted.mode.is_job)
-        for image, key in sorted({(spec.image, spec.pyswarm.image_key) for spec in builds if is_local(spec)}):
-            if all(copy.key != key for copy in await self._copies.find(image, key)):
+        view = self._store.view
+        target = find_target(history_of(view, request.name), request.name, plan.number)
+        for build in sorted(needed_builds(view, target)):
+            if await is_gone(self._copies, build):
                 raise FailedPrecondition(
-                    f"no host that is up has the image {image} of deployment {plan.number}: "
+                    f"no host that is up has the image {build.image} of deployment {plan.number}: "
                     "run 'pyswarm compose up' with its sources"
                 )
         return object_reply(replace(plan, replaced=_restored_already(self._store.view, request.name, plan)))

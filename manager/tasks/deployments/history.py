@@ -59,11 +59,30 @@ def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
     return last_healthy(history)
 
 
+def awaiting_data(history: Sequence[Deployment]) -> int:
+    """Returns the number of the deployment whose code the project has returned to without its data; 0 if the
+    present deployment is no such rollback. That is where a rollback with data and without a number leads: the last
+    healthy deployment may be the very one that the user has just undone."""
+    if not history or (history[-1].note.with_data and not attempts(history)):
+        return 0
+    number = history[-1].note.rollback_to
+    # A target that was itself a rollback of the code, and has no backup, stands for its own target.
+    for earlier in reversed(history[:-1]):
+        if (
+            earlier.number == number
+            and earlier.note.rollback_to
+            and not (earlier.backups or earlier.note.with_data)
+        ):
+            number = earlier.note.rollback_to
+    return number
+
+
 def protected(history: Sequence[Deployment]) -> list[Deployment]:
     """The deployments that stay with their images, however old they are and however low space is."""
     numbers = {each.number for each in (last_healthy(history), *history[-1:]) if each is not None}
     if history and history[-1].state is not DeploymentState.HEALTHY:
         numbers.add(history[-1].note.rollback_to)
+    numbers.add(awaiting_data(history))
     return [each for each in history if each.number in numbers]
 
 

@@ -19,7 +19,7 @@ from pyswarm.manager.consensus.state.references import file_content
 from pyswarm.manager.resources.fileversions.deployed import has_same_content
 from pyswarm.manager.tasks.deployments import kept
 from pyswarm.manager.tasks.deployments.health import has_completed
-from pyswarm.manager.tasks.deployments.history import history_of, rollback_target
+from pyswarm.manager.tasks.deployments.history import awaiting_data, history_of, rollback_target
 from pyswarm.manager.tasks.deployments.snapshot import (
     FileName,
     as_recorded,
@@ -34,9 +34,12 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
 
 
 def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> RollbackPlan:
-    """``number`` 0 stands for the last healthy deployment. Raises NotFound and FailedPrecondition."""
+    """Returns the steps back to the deployment ``number``. 0 stands for the last healthy deployment, unless the
+    data is to follow a rollback of the code. Raises NotFound and FailedPrecondition."""
     history = history_of(view, project)
-    target = _target(history, project, number)
+    if with_data and not number:
+        number = awaiting_data(history)
+    target = find_target(history, project, number)
     later = [each for each in history if each.number > target.number]
     present = services_of(view, project)
     now = {name: as_recorded(view, service.spec) for name, service in present.items()}
@@ -97,7 +100,8 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
     )
 
 
-def _target(history: Sequence[Deployment], project: str, number: int) -> Deployment:
+def find_target(history: Sequence[Deployment], project: str, number: int) -> Deployment:
+    """Returns the deployment ``number``, or for 0 the last healthy one. Raises NotFound and FailedPrecondition."""
     if not history:
         raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
     listed = f"'pyswarm compose -p {project} history' lists the deployments"

@@ -14,7 +14,7 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.project_data import capture
-from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.errors import DaemonError, ReportedError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types import User
 from pyswarm.common.types.backup import Backup
@@ -327,6 +327,42 @@ def test_a_rollback_that_was_interrupted_in_its_wait_is_not_undone_by_the_next(w
     for expected in ("web:1", "web:2"):
         ok(world, "compose", "rollback")
         assert image_of_web(world) == expected
+
+
+@pytest.mark.parametrize("plain_rollbacks", [1, 3])
+def test_the_data_follows_a_plain_rollback(world: World, plain_rollbacks: int) -> None:
+    released(world)
+    for _ in range(plain_rollbacks):
+        ok(world, "compose", "rollback")
+        world.wait(20)
+    assert (image_of_web(world), found(world)) == ("web:1", {(2,)})
+    assert "to deployment 1" in ok(world, "compose", "rollback", "--data", "--dry-run")
+    interrupted(world, "deploy.history.rollback.apply", "compose", "rollback", "--data", "--force")
+    ok(world, "compose", "rollback", "--data", "--force")
+    assert (image_of_web(world), found(world), len(running(world))) == ("web:1", {(1,)}, 3)
+
+    again = world.pyswarm("compose", "rollback", "--data", "--force")
+    assert (again.is_ok, "without --data" in again.output, image_of_web(world)) == (False, False, "web:1")
+
+
+def test_the_data_follows_a_rollback_to_the_oldest_deployment(world: World) -> None:
+    released(world)
+    for number in (3, 4, 5):
+        up(world, image=f"web:{number}")
+        world.wait(20)
+    ok(world, "compose", "rollback", "1")
+    world.wait(400)
+    ok(world, "compose", "rollback", "--data", "--force")
+    assert (image_of_web(world), found(world)) == ("web:1", {(1,)})
+
+
+def test_a_plain_rollback_that_fails_names_the_way_to_the_data(world: World) -> None:
+    released(world)
+    with mock.patch("pyswarm.cli.deploy.waiting.watch.wait_until_up", side_effect=ReportedError):
+        output = world.pyswarm("compose", "rollback").output
+    (command,) = re.findall(r"To return to its data too: pyswarm (.*)", output)
+    ok(world, *command.split(), "--force")
+    assert (image_of_web(world), found(world)) == ("web:1", {(1,)})
 
 
 def test_no_deployment_begins_while_the_managers_restore(world: World) -> None:

@@ -6,19 +6,25 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import msgspec
+import pytest
 from msgspec.structs import replace
 from support.image_hosts import APP, BASE, OTHER, TOP, Hosts, running
 
 from pyswarm.agent.engine.imagestore import DiskSpace
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ImageArrival, Node, NodeState, Service
-from pyswarm.common.types.deployment import Deployment, DeploymentSpec, DeploymentState
+from pyswarm.common.types.deployment import Deployment, DeploymentInfo, DeploymentSpec, DeploymentState
 from pyswarm.common.types.image import COMING, FAILED
 from pyswarm.common.types.node import NodeImage
 from pyswarm.manager.consensus.state import Transaction, entry
+from pyswarm.manager.tasks.deployments.snapshot import take_snapshot
 from pyswarm.manager.tasks.images import ImageUpkeep
 from pyswarm.manager.tasks.images.holders import holders
+from pyswarm.proto.control import calls
+from pyswarm.proto.v1 import control_pb2 as pb
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "node_images_v4.hex"
 NAMES = ("m1", "w1", "w2")
@@ -153,3 +159,35 @@ async def test_only_the_last_healthy_deployment_keeps_its_image_when_space_is_lo
             worker.disk = disk
             await upkeep.remove_superseded(await upkeep.inventories())
             assert {image.key for image in await worker.every()} == set(left)
+
+
+async def test_the_history_says_image_gone_exactly_if_a_rollback_refuses(tmp_path: Path) -> None:
+    async with swarm(tmp_path, workers=1) as (hosts, upkeep):
+        store, client = hosts.cluster.store, hosts.cluster.client()
+        old_key = hosts["m1"].store.add(APP, BASE)
+        service, _ = await hosts.service(name="web", labels={STACK_LABEL: "app", PROJECT_LABEL: "app"})
+        await settled(upkeep)
+        spec = take_snapshot(store.view, "app").spec
+        healthy = Deployment(id="app/1", number=1, spec=spec, state=DeploymentState.HEALTHY)
+        await store.update(lambda tx: tx.create(healthy))
+        await rebuilt(hosts, service, b"2" * 100)
+        await settled(upkeep)
+
+        async def missing_images() -> tuple[str, ...]:
+            (listed,) = (await client.call(calls.LIST_DEPLOYMENTS, pb.DeploymentRequest(name="app"))).objects
+            return msgspec.msgpack.decode(listed, type=DeploymentInfo).missing_images
+
+        def remove_old_image(name: str) -> None:
+            engine = hosts[name].store
+            engine.images = {tag: image for tag, image in engine.images.items() if engine.key(tag) != old_key}
+
+        rollback = pb.RollbackRequest(name="app", number=1)
+        remove_old_image("m1")
+        assert await missing_images() == ()
+        await client.call(calls.PLAN_ROLLBACK, rollback)
+
+        # As in a restored swarm, the service's previous spec and the nodes' records still name the image.
+        remove_old_image("w1")
+        assert await missing_images() == (APP,)
+        with pytest.raises(FailedPrecondition, match="no host that is up has the image"):
+            await client.call(calls.PLAN_ROLLBACK, rollback)

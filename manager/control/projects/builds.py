@@ -1,0 +1,65 @@
+"""Finds out whether the hosts still have the images that a rollback needs. The history and the rollback both ask
+here, so that the history says ``image gone`` exactly if a rollback would refuse.
+
+The hosts are asked each time. What the store knows of their images is some seconds old, and in a restored swarm
+it describes hosts that may no longer exist.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from pyswarm.common.errors import NotFound, Unavailable
+from pyswarm.common.types.deployment import Deployment
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.tasks.deployments.snapshot import services_of
+from pyswarm.manager.tasks.images import ImageCopies
+from pyswarm.manager.tasks.images.holders import is_local
+
+#: The history is listed also while a host does not answer.
+_LISTING_TIMEOUT_S = 3.0
+
+
+class Build(NamedTuple):
+    """One build of an image that no registry has."""
+
+    image: str
+    key: str
+
+
+def needed_builds(view: View, deployment: Deployment) -> set[Build]:
+    """Returns the builds that a rollback to the deployment would start: not those that its services have now, nor
+    those of jobs, which do not run."""
+    present = services_of(view, deployment.spec.name)
+    builds = set()
+    for spec in deployment.spec.services:
+        if not is_local(spec) or spec.mode.is_job:
+            continue
+        build, service = Build(spec.image, spec.pyswarm.image_key), present.get(spec.name)
+        if service is None or build != Build(service.spec.image, service.spec.pyswarm.image_key):
+            builds.add(build)
+    return builds
+
+
+async def is_gone(copies: ImageCopies, build: Build) -> bool:
+    """Whether no host that is up has the build. Raises Unavailable while a host that may have it cannot be asked,
+    and NotFound if the hosts have only parts of the image."""
+    return all(copy.key != build.key for copy in await copies.find(build.image, build.key))
+
+
+async def gone_builds(copies: ImageCopies, builds: Iterable[Build]) -> set[Build]:
+    """Returns the builds that are gone. One that a silent host may have is not among them."""
+    gone = set()
+
+    async def look_for(build: Build) -> None:
+        try:
+            async with asyncio.timeout(_LISTING_TIMEOUT_S):
+                if await is_gone(copies, build):
+                    gone.add(build)
+        except NotFound:
+            gone.add(build)
+        except (TimeoutError, Unavailable):
+            pass
+
+    await asyncio.gather(*map(look_for, builds))
+    return gone
