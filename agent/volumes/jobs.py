@@ -19,7 +19,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types.operation import JobOrder, JobStatus, StreamEnd
+from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, JobStatus, StreamEnd
 from pyswarm.proto import queries
 from pyswarm.proto.jobs import NOTHING, Action, Request, Result
 from pyswarm.proto.streams import ByteStream, connect_peer
@@ -130,7 +130,7 @@ class Jobs:
         """Starts the job unless that was done, and returns its status."""
         started = self._started.get(order.key)
         if started is not None and started.sequence > order.sequence:
-            raise Unavailable("this node has a later order for the operation")
+            raise Unavailable(HAS_LATER_ORDER)
         if started is None or started.sequence < order.sequence:
             started = self._start(order, started)
         started.asked_s = self._clock.monotonic()

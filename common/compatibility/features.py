@@ -111,3 +111,7 @@ PORT_HOSTS: Final = 6
 PATH_EDITS: Final = 6
 #: Paths with the spaces and joiners of any script have records. An earlier manager would drop such a record.
 PATH_SPELLINGS: Final = 6
+#: Leaders number their orders by Raft's term. An earlier leader takes the time, which is a lower number.
+COUNTED_ORDERS: Final = 6
+#: A volume remembers that a service has mounted it at a ``VOLUME`` of its image.
+DECLARED_MOUNTS: Final = 6

@@ -90,6 +90,10 @@ class StreamEnd(Object, frozen=True):
     peer: str = ""
 
 
+#: A node's answer to an order with a lower sequence than its job has. Leaders recognize the text, so it must stay.
+HAS_LATER_ORDER = "this node has a later order for the operation"
+
+
 class JobOrder(Object, frozen=True):
     """Has a node start a job, unless it has the one with this ``key`` and ``sequence``, and say how far it is.
 

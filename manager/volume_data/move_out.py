@@ -35,7 +35,7 @@ class MoveOutLoop(StoreLoop):
 
     def __init__(self, store: Store, clock: Clock, jobs: JobRunner, queries: QueryBroker) -> None:
         super().__init__(store, clock)
-        self._orders = Orders(jobs, clock)
+        self._orders = Orders(jobs)
         self._queries = queries
         self._is_due = False
         self._next_check_s = 0.0

@@ -135,6 +135,10 @@ class RaftSeat:
     def leader(self) -> Seat | None:
         return self.raft.leader
 
+    @property
+    def term(self) -> int:
+        return 1
+
     async def read_barrier(self) -> None:
         if not self.is_leader:
             raise NotLeader

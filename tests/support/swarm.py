@@ -47,6 +47,7 @@ class SoleLeader:
 
     is_leader = True
     leader = None
+    term = 1
 
     async def read_barrier(self) -> None:
         """Returns at once, as there are no other members."""

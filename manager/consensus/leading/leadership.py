@@ -32,6 +32,11 @@ class RaftLeadership(Protocol):
         """Who leads, as far as this manager knows."""
         ...
 
+    @property
+    def term(self) -> int:
+        """The present term. Each leader has a higher one than those before it."""
+        ...
+
     async def read_barrier(self) -> object:
         """Returns once the local state has everything that was acknowledged before the call. Raises NotLeader."""
         ...

@@ -127,6 +127,11 @@ class QueryBroker:
                     if not pending.over.is_set():
                         pending.end(error)
 
+    @property
+    def term(self) -> int:
+        """Raft's term, in which this manager sends its queries."""
+        return self._raft.term
+
     def listening(self) -> list[str]:
         """The ids of the nodes that can be asked now; none while another manager leads."""
         return self._streams.node_ids()

@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Callable, Sequence
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, NotLeader, PyswarmError, Unavailable, error_from_code
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
 from pyswarm.common.types.operation import JobOrder, JobStatus, StreamEnd
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, counted_number, number_of_release_0_5
 from pyswarm.manager.volume_data.operations.steps import Order, require_upgraded
 from pyswarm.proto.queries import RUN_JOB
 
@@ -18,6 +20,8 @@ RETRY_S = 0.5
 #: When a stream breaks, the node at its other end may know why.
 EXPLANATION_S = 3.0
 _MAX_ERROR_CHARS = 400
+#: A node that refuses every sequence must not use them all up.
+_MAX_SKIPPED_ERAS = 1000
 
 #: Gets a job's position among the orders, its status, and what is waited for if its node does not answer.
 OnStatus = Callable[[int, JobStatus, str], None]
@@ -31,6 +35,28 @@ class JobRunner:
         self._queries = queries
         self._clock = clock
         self._node_id = node_id
+        self._sequence = 0
+        self._skipped_eras = 0
+        self._sequence_at_skip = 0
+
+    def next_sequence(self) -> int:
+        """Returns a sequence for orders that are not stored. It is above this manager's earlier ones, and above
+        those of earlier leaders (``numbering.py``)."""
+        if self._skipped_eras or self._store.can_store(features.COUNTED_ORDERS):
+            counted = counted_number(self._queries.term, self._store.view.index)
+            lowest = counted + self._skipped_eras * NUMBERS_PER_ERA
+        else:
+            lowest = number_of_release_0_5(self._clock.now())
+        self._sequence = max(self._sequence + 1, lowest)
+        return self._sequence
+
+    def skip_ahead(self, refused_sequence: int) -> None:
+        """Makes ``next_sequence`` much higher. Call it if a node has a later order that nothing accounts for: from
+        a clock that was ahead, or from an earlier restore of the same backup of the swarm."""
+        # Several orders may be refused at once, and one skip answers them all.
+        if refused_sequence > self._sequence_at_skip and self._skipped_eras < _MAX_SKIPPED_ERAS:
+            self._skipped_eras += 1
+            self._sequence_at_skip = self._sequence
 
     async def run(
         self,

@@ -46,7 +46,7 @@ class StandbyLoop(StoreLoop):
         self, store: Store, clock: Clock, jobs: JobRunner, queries: QueryBroker, collectors: CollectorRegistry
     ) -> None:
         super().__init__(store, clock)
-        orders = Orders(jobs, clock)
+        orders = Orders(jobs)
         self._rounds = Rounds(store, clock, orders, StandbyMetrics(store, clock, collectors))
         self._inventory = Inventory(store, orders, self._rounds, queries)
         self._tasks = TaskGroupOwner("standby")

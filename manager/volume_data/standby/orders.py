@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume
+from pyswarm.common.types.operation import HAS_LATER_ORDER
 from pyswarm.common.types.replication import Replication
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
@@ -16,17 +17,20 @@ UNREACHABLE_S = 10.0
 
 
 class Orders:
-    """Numbers orders by the clock, so that those of the next leader replace this one's."""
+    """Numbers orders so that they replace those of earlier leaders."""
 
-    def __init__(self, jobs: JobRunner, clock: Clock) -> None:
+    def __init__(self, jobs: JobRunner) -> None:
         self._jobs = jobs
-        self._clock = clock
-        self._sequence = 0
 
     async def run(self, key: str, orders: Sequence[Order]) -> list[bytes]:
         """The results of the jobs, which replace earlier ones with that key."""
-        self._sequence = max(self._sequence + 1, int(self._clock.now() * 1000))
-        return await self._jobs.run(key, self._sequence, orders, unreachable_s=UNREACHABLE_S)
+        sequence = self._jobs.next_sequence()
+        try:
+            return await self._jobs.run(key, sequence, orders, unreachable_s=UNREACHABLE_S)
+        except FailedPrecondition as exc:
+            if str(exc).endswith(HAS_LATER_ORDER):
+                self._jobs.skip_ahead(sequence)  # for the caller's next attempt
+            raise
 
 
 def volume_of(view: View, uid: str) -> Volume | None:

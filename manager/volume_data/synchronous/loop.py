@@ -144,7 +144,9 @@ class SynchronousLoop(StoreLoop):
     async def _reconcile(self) -> None:
         await self._update(self._rediscover)
         for volume in list(filter(_is_concerned, self.store.view.volumes.values())):
-            await self._update_volume(volume, lambda tx, stored: records.adopt(tx, stored, self.reports))
+            await self._update_volume(
+                volume, lambda tx, stored: records.adopt(tx, stored, self.reports, self._raft.term)
+            )
         promised, chosen = self._promised(), list[tuple[list[Volume], Choice]]()
         for group, volumes in list(_groups(self.store.view)):
             choice = self._choose(group, volumes, promised)

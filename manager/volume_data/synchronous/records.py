@@ -1,10 +1,11 @@
 """Stores what ``decisions`` makes of the records, with what follows for volumes, tasks and operations. Pure."""
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Task, TaskState, Volume
@@ -23,6 +24,7 @@ from pyswarm.manager.resources.volume_records.successors import outdated_record
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
+from pyswarm.manager.volume_data.operations.numbering import counted_number, number_of_release_0_5
 from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
@@ -32,6 +34,8 @@ from pyswarm.manager.volume_data.synchronous.reports import Reports
 _RESTART_REASON = "change of its volume's standby"
 #: In this time a node that connects has reported its copies. One that has none says nothing.
 _REPORTED_AFTER = timedelta(seconds=15)
+#: A node can report any number. One near the limit would leave the volume no further generations.
+_MAX_BELIEVED_GENERATION = 2**59
 
 
 def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
@@ -101,9 +105,9 @@ def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
     return other is not None and other.id != volume.id and (restored_at is None or other.created_at >= restored_at)
 
 
-def adopt(tx: Transaction, volume: Volume, reports: Reports) -> None:
+def adopt(tx: Transaction, volume: Volume, reports: Reports, term: int) -> None:
     """Makes the volume's node its primary: because it is to get a standby, or because a user or a host's proof has
-    put the volume there."""
+    put the volume there. ``term`` is that of the leader."""
     former = volume.replication.synchronous
     if former is not None and (former.is_restored or volume.is_on_drbd):
         if former.is_restored or former.roles.primary_id == volume.node_id:
@@ -112,8 +116,9 @@ def adopt(tx: Transaction, volume: Volume, reports: Reports) -> None:
         return
     resource = former.roles.resource if former is not None else free_resource(tx.view, reports)
     if resource is not None:
-        state = decisions.adopted(_above_saved(former or Synchronous(), tx.now), volume.node_id, resource)
-        put(tx, volume, state)
+        state = former or Synchronous()
+        roles = replace(state.roles, generation=_latest_generation(tx, volume, reports, term))
+        put(tx, volume, decisions.adopted(replace(state, roles=roles), volume.node_id, resource))
 
 
 def _must_wait(view: View, volume: Volume) -> bool:
@@ -134,11 +139,19 @@ def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
     )
 
 
-def _above_saved(state: Synchronous, now: datetime) -> Synchronous:
-    """A volume that is restored from a backup has its uid again, but not its record, and former hosts still have
-    its roles. Generations that begin at the time in milliseconds are later than those."""
-    generation = max(state.roles.generation, int(now.timestamp() * 1000))
-    return replace(state, roles=replace(state.roles, generation=generation))
+def _latest_generation(tx: Transaction, volume: Volume, reports: Reports, term: int) -> int:
+    """Returns a generation that is at least as late as any that a host has saved for the volume. A volume that is
+    restored from a backup has its uid again, but not its record, and former hosts still have its roles."""
+    if tx.can_store(features.COUNTED_ORDERS):
+        generations = [counted_number(term, tx.view.index)]
+    else:
+        generations = [number_of_release_0_5(tx.now.timestamp())]
+    if (state := volume.replication.synchronous) is not None:
+        generations.append(state.roles.generation)
+    for _node_id, report in reports.all():
+        if report.uid == volume.uid and report.copy.roles.generation < _MAX_BELIEVED_GENERATION:
+            generations.append(report.copy.roles.generation)
+    return max(generations)
 
 
 def free_resource(view: View, reports: Reports) -> int | None:

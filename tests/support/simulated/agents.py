@@ -14,7 +14,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unava
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import JobOrder, JobStatus
+from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, JobStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Event, Store, View
@@ -46,8 +46,8 @@ class Network(QueryBroker):
     """Takes the leader's queries to the hosts. An answer is lost if its host fails meanwhile."""
 
     def __init__(self, store: Store, clock: Clock, hosts: list[Host], rng: random.Random) -> None:
-        raft: Any = SoleLeader()
-        super().__init__(store, raft, clock, is_reachable=lambda _node_id: True)
+        self.raft: Any = SoleLeader()
+        super().__init__(store, self.raft, clock, is_reachable=lambda _node_id: True)
         self._hosts, self._rng = hosts, rng
         self.failures: list[BaseException] = []
         self._jobs: dict[tuple[str, str], tuple[int, JobStatus]] = {}
@@ -92,7 +92,7 @@ class Network(QueryBroker):
     def _run(self, host: Host, order: JobOrder) -> JobStatus:
         sequence, status = self._jobs.get((host.node_id, order.key), (-1, JobStatus()))
         if order.sequence < sequence:
-            raise Unavailable("a later job has replaced this one")
+            raise Unavailable(HAS_LATER_ORDER)
         if order.sequence > sequence:
             job = Job(host, order, self.reach)
             if duration_s := job.duration_s():

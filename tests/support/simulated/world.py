@@ -77,12 +77,12 @@ from support.simulated.drbd import DrbdAgents, DrbdNetwork
 from support.simulated.host import Data, Host
 from support.simulated.virtual_time import ClientSocket, VirtualLoop
 from support.store import local_store
-from support.swarm import SoleLeader
 
 T = TypeVar("T")
 PROJECT = "app"
 #: After this time the client of a command that still waits is killed. Its operation goes on.
 COMMAND_TIMEOUT_S = 90.0
+_TERMS_SKIPPED_BY_RESTORE = 1_000_000
 _MANAGER_ADDR = "192.0.2.1"
 
 
@@ -135,6 +135,7 @@ class World:
         self._leader = self._tasks()
         self._others = self._tasks()
         self._rig: Any = None
+        self._terms_of_backups: dict[bytes, int] = {}
 
     def _tasks(self) -> TaskGroupOwner:
         return TaskGroupOwner("world", lambda _name, error: self._failures.append(error))
@@ -165,7 +166,8 @@ class World:
         """A new leader takes over, which knows only what is stored."""
         await self._leader.stop()
         store, clock, queries, node_id = self.store, self.loop, self._network, self.manager.node_id
-        raft: Any = SoleLeader()
+        raft = queries.raft
+        raft.term += 1
         collectors = CollectorRegistry()
         jobs = JobRunner(store, queries, clock, node_id)
         surveys = Surveys(jobs, clock)
@@ -286,12 +288,15 @@ class World:
             yield
 
     def back_up_swarm(self) -> bytes:
-        return self.store.snapshot()()
+        backup = self.store.snapshot()()
+        self._terms_of_backups[backup] = self._network.raft.term
+        return backup
 
     async def restore_swarm(self, backup: bytes) -> None:
         """Does what ``swarm restore`` does on m1. Hosts that have joined since are no members any more."""
         await self._leader.stop()
         self.store.restore(backup, self._proposer.index)
+        self._network.raft.term = self._terms_of_backups.get(backup, 0) + _TERMS_SKIPPED_BY_RESTORE
         order = self._folder / "force-new-cluster"
         order.write_bytes(msgspec.msgpack.encode(rescue.RescueOrder(ids.new_id(), _MANAGER_ADDR, restored=True)))
         await rescue.carry_out(self.store, order, self.manager.node_id, f"{_MANAGER_ADDR}:2377")
