@@ -33,8 +33,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "path-edited-without-permission",
         "only those who may mount a host's path can compare its files and write to them",
         "_volume",
-        "        require_bind(require_caller(view, ORIGIN.get()))\n",
-        "        pass\n",
+        "    require_writable(require_caller(view, ORIGIN.get()), found[0])\n",
+        "",
         "test_baselines.py::test_a_path_is_named_with_its_host_and_needs_the_permission_to_mount_it",
     ),
     safeguard(
