@@ -4,8 +4,7 @@ The new data is first renamed to the name under which the old data will be kept.
 exchanged in one step. So whenever a daemon is killed, the volume has all of the old data or all of the new, and
 the old data is never under a name that cleaning up removes.
 
-A path is renamed and then filled instead, as not every file system of a user can exchange two directories. Between
-the two steps it is missing, so no task starts.
+Paths have steps of their own (``paths/swaps.py``).
 """
 
 import os
@@ -17,11 +16,11 @@ from pyswarm.agent.volumes.backups.jobs import RESTORE_LABEL
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
+from pyswarm.agent.volumes.paths.swaps import PathSwaps
 from pyswarm.agent.volumes.replication.records import Record, Records
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import exchange_durably, rename_durably
-from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import BTRFS
@@ -37,7 +36,7 @@ class Replacements:
         self._engine = engine
         self._volumes = volumes
         self._store = volumes.store
-        self._paths = volumes.paths
+        self._paths = PathSwaps(volumes.paths)
 
     def register(self, jobs: Jobs) -> None:
         """Makes the node take orders for them."""
@@ -48,17 +47,17 @@ class Replacements:
 
     async def _prepare(self, job: Job[Swap]) -> None:
         swap = job.request
+        if is_path(swap.name):
+            await self._paths.prepare(swap)
+            return
         await self._require_swappable(swap, tasks_may_run=True)
         await self._remove_staging(swap)
 
     async def _check(self, job: Job[Swap]) -> int:
         swap = job.request
-        await self._require_swappable(swap, tasks_may_run=False)
-        if is_path(swap.name) and not swap.is_staged:
-            return await self._paths.inode(swap.incoming)
         if is_path(swap.name):
-            with self._paths.staged(swap.name) as data:
-                return data.stat().st_ino
+            return await self._paths.check(swap)
+        await self._require_swappable(swap, tasks_may_run=False)
         if not (inode := await self._inode(swap, swap.incoming)):
             raise NotFound(f"get {swap.incoming}: no such volume")
         if swap.is_sized:
@@ -68,7 +67,7 @@ class Replacements:
     async def _swap(self, job: Job[Swap]) -> FormerData:
         swap = job.request
         if is_path(swap.name):
-            return await self._swap_path(swap, job.operation_id)
+            return await self._paths.swap(swap, job.operation_id)
         if await self._inode(swap, swap.name) != swap.inode:
             await self._require_swappable(swap, tasks_may_run=False)
             async with self._store.replicas.released(swap.name):
@@ -88,26 +87,6 @@ class Replacements:
             former = FormerData.DAMAGED
         self._volumes.forget_mount_error(swap.name)
         return former
-
-    async def _swap_path(self, swap: Swap, operation_id: str) -> FormerData:
-        if not swap.is_staged:
-            return await self._bring_back(swap)
-        if not self._paths.is_filled_by(swap.name, operation_id):
-            await self._require_swappable(swap, tasks_may_run=False)
-            seen = await self._paths.require_writable(swap.name, replaces=True)
-            if seen.info.state is PathState.DATA:
-                await self._paths.rename(swap.name, swap.kept)
-        await self._paths.install(swap.name, swap.labels, operation_id)
-        return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
-
-    async def _bring_back(self, swap: Swap) -> FormerData:
-        if not await self._paths.exists(swap.name):
-            await self._require_swappable(swap, tasks_may_run=False)
-            await self._paths.rename(swap.kept, swap.name)
-        elif await self._paths.inode(swap.name) != swap.inode:
-            await self._require_swappable(swap, tasks_may_run=False)
-            await self._paths.exchange(swap.kept, swap.name)
-        return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
 
     async def _exchange(self, swap: Swap, operation_id: str) -> None:
         source = swap.incoming if await self._inode(swap, swap.incoming) == swap.inode else swap.kept
@@ -140,11 +119,10 @@ class Replacements:
 
     async def _discard(self, job: Job[Swap]) -> None:
         swap = job.request
-        await self._remove_staging(swap)
         if is_path(swap.name):
-            if swap.is_staged and not await self._paths.exists(swap.name) and await self._paths.exists(swap.kept):
-                await self._paths.rename(swap.kept, swap.name)
+            await self._paths.discard(swap)
             return
+        await self._remove_staging(swap)
         if swap.is_staged and swap.inode and await self._inode(swap, swap.kept) == swap.inode:
             await self._volumes.remove(swap.kept, force=True)
         if await self._inode(swap, swap.name) != swap.inode:
@@ -153,9 +131,7 @@ class Replacements:
                     await self._volumes.remove(name, force=True)
 
     async def _remove_staging(self, swap: Swap) -> None:
-        if is_path(swap.name):
-            await self._paths.discard(swap.name)
-        elif swap.is_staged:
+        if swap.is_staged:
             await self._volumes.remove(swap.incoming, force=True)
 
     async def _is_placeholder(self, name: str, operation_id: str) -> bool:
@@ -184,11 +160,6 @@ class Replacements:
 
     async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
         """A container that runs would go on with the old data. One that is stopped gets the new."""
-        if is_path(swap.name):
-            for path in (swap.name,) if swap.is_staged else (swap.name, swap.kept):
-                await self._paths.require_writable(path, replaces=True)
-                await self._paths.require_unused(path, tasks_may_run=tasks_may_run)
-            return
         for volume in [each for name in (swap.name, swap.incoming) for each in await self._volumes.all(name)]:
             is_elsewhere = volume.driver != "local" or "device" in volume.options
             if is_elsewhere or (volume.usage is not None) != swap.is_sized:

@@ -115,3 +115,6 @@ PATH_SPELLINGS: Final = 6
 COUNTED_ORDERS: Final = 6
 #: A volume remembers that a service has mounted it at a ``VOLUME`` of its image.
 DECLARED_MOUNTS: Final = 6
+#: The swarm remembers where the links of a path lead, and what a backup takes of a disk. Nodes restore a path
+#: behind a link, and one that is a mount point.
+PATHS_IN_PLACE: Final = 6

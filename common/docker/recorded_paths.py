@@ -15,6 +15,8 @@ if TYPE_CHECKING:  # the types take the client long to import
 PATHS_LABEL = "pyswarm.compose.paths"
 #: On the record of a path that is a single file.
 FILE_LABEL = "com.pyswarm.file"
+#: How many paths the services that stay on one host together may have recorded. One transaction stores them all.
+MAX_PATHS = 150
 
 
 class PathUse(NamedTuple):

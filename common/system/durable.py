@@ -51,7 +51,7 @@ def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
         with suppress(OSError):
             aside.unlink()
         raise
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def link_durably(path: Path, target: str) -> None:
@@ -60,14 +60,14 @@ def link_durably(path: Path, target: str) -> None:
     aside.unlink(missing_ok=True)
     aside.symlink_to(target)
     aside.rename(path)
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def rename_durably(source: Path, target: Path) -> None:
     """Renames a file or directory, so that a crash does not undo it."""
     source.rename(target)
-    _sync_folder(target.parent)
-    _sync_folder(source.parent)
+    sync_folder(target.parent)
+    sync_folder(source.parent)
 
 
 def exchange_durably(first: Path, second: Path) -> None:
@@ -76,24 +76,25 @@ def exchange_durably(first: Path, second: Path) -> None:
     if libc.renameat2(_AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second), _RENAME_EXCHANGE):
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code), str(first), None, str(second))
-    _sync_folder(first.parent)
-    _sync_folder(second.parent)
+    sync_folder(first.parent)
+    sync_folder(second.parent)
 
 
 def remove_durably(path: Path) -> None:
     """Removes a file, if it exists, so that a crash does not bring it back."""
     path.unlink(missing_ok=True)
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def remove_tree_durably(path: Path) -> None:
     """Removes as much of a directory as it can, so that a crash does not bring it back."""
     shutil.rmtree(path, ignore_errors=True)
     with suppress(OSError):
-        _sync_folder(path.parent)
+        sync_folder(path.parent)
 
 
-def _sync_folder(path: Path) -> None:
+def sync_folder(path: Path) -> None:
+    """Writes a directory's entries and attributes to its disk."""
     folder = os.open(path, os.O_RDONLY)
     try:
         os.fsync(folder)

@@ -32,6 +32,8 @@ class Snapshot(Object, frozen=True):
     added_bytes: _Bytes = 0
     #: How many device files were left out.
     skipped_devices: _Bytes = 0
+    #: What the files take of a disk, where holes and further hard links take nothing; 0 if it is not known.
+    disk_bytes: Annotated[_Bytes, Since(6)] = 0
 
 
 class BackupState(enum.Enum):

@@ -21,6 +21,8 @@ class Problem(Object, frozen=True, omit_defaults=False):
 
     cause: str = ""
     remedy: str = ""
+    #: A host has not answered, and may turn out to be able.
+    is_unknown: bool = False
 
 
 class VolumePlan(Object, frozen=True, omit_defaults=False):

@@ -5,6 +5,9 @@ import enum
 from pyswarm.common.types.base import Object
 from pyswarm.common.types.service import Placement, ServiceSpec
 
+#: The ``refusal`` of a path whose file system has not answered its node.
+NO_ANSWER = "does not answer"
+
 
 class PathState(enum.Enum):
     """What a host has at a path. ``DATA`` is anything but an empty directory."""
@@ -30,6 +33,10 @@ class PathInfo(Object, frozen=True):
     free_bytes: int = 0
     #: The directories above it whose backups lack its files, as a symbolic link leads out of them.
     outside_of: tuple[str, ...] = ()
+    #: Where its symbolic links lead; the path itself if it has none. Nodes of release 0.5 leave it empty.
+    real_path: str = ""
+    #: The ``refusal`` for somebody who accepts those links.
+    real_path_refusal: str = ""
 
 
 class PathDetails(Object, frozen=True):

@@ -51,3 +51,5 @@ class ProjectData(Object, frozen=True):
     operations: tuple[str, ...] = ()
     #: Nothing was begun, as this backup or measuring is in progress: ask again.
     waits_for: str = ""
+    #: The parts that are mount points, whose backups are restored while the project is stopped.
+    mount_points: tuple[str, ...] = ()

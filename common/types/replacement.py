@@ -1,6 +1,7 @@
 """The order with which a node replaces the data of a volume (``agent.volumes.replacement``). Not stored."""
 
 import enum
+import posixpath
 from typing import Annotated
 
 import msgspec
@@ -13,6 +14,8 @@ Inode = Annotated[int, msgspec.Meta(ge=0)]
 STAGING_SUFFIX = ".pyswarm-restore"
 #: Stands between the volume's name and the time in the name of its replaced data.
 KEPT_INFIX = "-replaced-"
+#: A mount point cannot be renamed, so its replaced and outdated data is kept in this directory inside it.
+KEPT_DIRECTORY = ".pyswarm-kept"
 
 
 class Swap(Object, frozen=True):
@@ -30,6 +33,18 @@ class Swap(Object, frozen=True):
     #: The volume's identity and its epoch afterwards.
     uid: str = ""
     epoch: int = 0
+    #: Of a path behind a symbolic link: where the link has to lead. ``incoming`` and ``kept`` have no links.
+    real_path: str = ""
+
+    @property
+    def location(self) -> str:
+        """The name under which the data is replaced."""
+        return self.real_path or self.name
+
+    @property
+    def exchanges_entries(self) -> bool:
+        """Whether the volume is a mount point, which keeps its replaced data inside itself."""
+        return posixpath.dirname(self.kept) == posixpath.join(self.location, KEPT_DIRECTORY)
 
     @property
     def is_staged(self) -> bool:
@@ -43,3 +58,8 @@ class FormerData(enum.Enum):
     INTACT = "intact"
     DAMAGED = "damaged"
     MISSING = "missing"
+
+
+def kept_stem(path: str, *, is_mount_point: bool) -> str:
+    """Returns the path that, with a suffix, names the replaced or outdated data of a path."""
+    return posixpath.join(path, KEPT_DIRECTORY, posixpath.basename(path)) if is_mount_point else path

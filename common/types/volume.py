@@ -192,6 +192,8 @@ class Volume(Object, frozen=True):
     mount_point: Annotated[str, Since(5)] = ""
     #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
     last_used_on: Annotated[str, Since(6)] = ""
+    #: Of a path: where its symbolic links are accepted to lead, or its name if none is. Empty until its node says.
+    real_path: Annotated[str, Since(6)] = ""
 
     @property
     def is_on_drbd(self) -> bool:

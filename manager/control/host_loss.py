@@ -32,6 +32,7 @@ class HostLossControl:
             await self._stores_read(node_id)
             plans = [await self._losses.current(node_id, is_consistent=request.consistent)]
         else:
+            await self._losses.refresh_paths()
             plans = list(await self._losses.recent())
         return list_reply([described(view, visible_part(plan, view)) for plan in plans])
 

@@ -125,8 +125,10 @@ RESTORE_VOLUME = Call(
     "RestoreVolume", pb.RestoreVolumeRequest, pb.BackupOperation, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
 BACKUP_PROJECT = Call("BackupProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator")
-PLAN_RESTORE = Call("PlanRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator")
-RESTORE_PROJECT = Call("RestoreProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator")
+PLAN_RESTORE = Call("PlanRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S)
+RESTORE_PROJECT = Call(
+    "RestoreProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 GET_BASELINE = Call("GetBaseline", pb.BaselineRequest, pb.ObjectReply, READ, None, large_reply=True)
 COMPARE_FILES = Call(
     "CompareFiles", pb.BaselineRequest, pb.ObjectReply, READ, None, _COMPARE_TIMEOUT_S, large_reply=True

@@ -23,7 +23,7 @@ from pyswarm.agent.volumes.backups.copies import RsyncCopy
 from pyswarm.agent.volumes.backups.survey import is_unchanged, survey
 from pyswarm.agent.volumes.backups.together import Pause, copy_together
 from pyswarm.agent.volumes.local.directories import flush
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
 
 pytestmark = pytest.mark.integration_docker

@@ -15,7 +15,7 @@ from support.volume_files import described, fill, set_default_acl
 from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.moves import changed, rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.proto.streams import ByteStream, Frame, failure_frame

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.sync.jobs import compare, write
 from pyswarm.common.system.programs import ProgramFailed
 from pyswarm.common.volumes.file_digests import (

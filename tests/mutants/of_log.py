@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "removal-not-synced",
         "a power cut does not bring back the data of a node that has left or was demoted",
         "remove_tree_durably",
-        "    with suppress(OSError):\n        _sync_folder(path.parent)\n",
+        "    with suppress(OSError):\n        sync_folder(path.parent)\n",
         "",
         "unit/common/test_durable.py",
     ),

@@ -4,6 +4,8 @@ from safeguard import Mutant, safeguard
 
 PATHS = "component/agent/volumes/test_paths.py"
 REFUSALS = f"{PATHS}::test_nothing_is_written_where_it_must_not_be"
+EXCHANGE = "integration/test_path_exchange.py"
+IN_PLACE = "component/manager/volume_data/test_paths_in_place.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -37,5 +39,45 @@ MUTANTS: tuple[Mutant, ...] = (
         'if mount_point not in ("", self.info.mount_point):',
         "if False:",
         f"{PATHS}::test_a_task_does_not_start_without_the_data_of_its_path",
+    ),
+    safeguard(
+        "path-replaced-behind-changed-link",
+        "a node replaces a path only while its links lead to the recorded target",
+        "HostPaths.require_leading_to",
+        "if seen.info.real_path != real_path:",
+        "if False:",
+        f"{PATHS}::test_nothing_is_replaced_once_a_link_has_changed",
+    ),
+    safeguard(
+        "changed-link-accepted-by-up",
+        "only an admin's command accepts a new target of a link",
+        "with_first_target",
+        "if record.real_path or not info.real_path",
+        "if not info.real_path",
+        f"{IN_PLACE}::test_only_adopt_accepts_a_new_target",
+    ),
+    safeguard(
+        "task-starts-half-exchanged",
+        "an interrupted exchange is completed or undone before a task starts",
+        "HostPaths.require_for_task",
+        "if seen.is_half_exchanged:",
+        "if False:",
+        f"{EXCHANGE}::test_after_a_kill_at_any_step_a_task_gets_all_of_the_old_data_or_all_of_the_new",
+    ),
+    safeguard(
+        "mount-point-restored-under-its-tasks",
+        "the tasks of a mount point stop before its new data is written",
+        "_restores_after_stop",
+        "return swap.is_staged and swap.exchanges_entries",
+        "return False",
+        f"{IN_PLACE}::test_a_path_is_restored_in_place_and_its_data_comes_back",
+    ),
+    safeguard(
+        "silent-host-counts-as-able",
+        "no path is planned for a host that has not answered",
+        "GroupPlanner._path_refusal",
+        "if refusal is None:",
+        "if refusal is None or refusal.is_unknown:",
+        f"{IN_PLACE}::test_a_host_that_answers_late_is_unknown_and_never_able",
     ),
 )

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from lab import api
 
-from pyswarm.agent.volumes.paths.inspection import STAGING_PREFIX as STAGING_DIRECTORY_PREFIX
+from pyswarm.agent.volumes.paths.names import STAGING_PREFIX as STAGING_DIRECTORY_PREFIX
 from pyswarm.common.docker.labels import STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.types.move import STAGING_PREFIX
 from support.cluster import Cluster

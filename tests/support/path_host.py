@@ -22,6 +22,7 @@ from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.common.system.mount_table import MOUNTINFO
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.operation import JobOrder, JobStatus
@@ -34,16 +35,18 @@ from support.pki import Pki
 class PathHost:
     """``root / "srv"`` exists, and ``root / "engine"`` is its engine's directory."""
 
-    def __init__(self, directory: Path, floor_bytes: int = 0) -> None:
+    def __init__(self, directory: Path, floor_bytes: int = 0, *, has_real_mounts: bool = False) -> None:
         self.root, self.engine, self._sequence = directory / "root", FakeEngine(), 0
         self.srv = self.root / "srv"
-        self.srv.mkdir(parents=True)
+        self.srv.mkdir(parents=True, exist_ok=True)
         self._mountinfo, self.fstab = directory / "mountinfo", directory / "fstab"
         self.set_mounts()
         clock, identity = SystemClock(), Pki().identity("worker")
         store = VolumeStore(directory / "volumes", clock, floor_bytes)
         self.volumes = HostVolumes(cast(Any, self.engine), store)
-        inspector = Inspector(rule=self._rule, mountinfo=self._mountinfo, fstab=self.fstab)
+        inspector = Inspector(
+            rule=self._rule, mountinfo=MOUNTINFO if has_real_mounts else self._mountinfo, fstab=self.fstab
+        )
         self.paths = self.volumes.paths = HostPaths(
             cast(Any, self.engine), inspector, directory / "volumes" / "paths", store.free_and_floor_bytes
         )

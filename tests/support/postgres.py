@@ -11,20 +11,20 @@ from support.env import wait_until
 from support.volume_commands import pyswarm
 
 _TIMEOUT_S = 600.0
-_ENV = "export PATH=/usr/lib/postgresql/15/bin:$PATH PGDATA=/data/pg PGHOST=/tmp PGUSER=postgres"
-_AS_POSTGRES = "setpriv --reuid=postgres --regid=postgres --clear-groups"
+ENV = "export PATH=/usr/lib/postgresql/15/bin:$PATH PGDATA=/data/pg PGHOST=/tmp PGUSER=postgres"
+AS_POSTGRES = "setpriv --reuid=postgres --regid=postgres --clear-groups"
 #: The log has to hold two segments. Only the server that stays listens on TCP.
-_SERVE = f"""{_ENV}
+_SERVE = f"""{ENV}
 if [ ! -d $PGDATA ]; then
   chown postgres /data /wal
-  {_AS_POSTGRES} initdb --no-sync --locale=C --data-checksums --wal-segsize=1 --waldir=/wal/pg
+  {AS_POSTGRES} initdb --no-sync --locale=C --data-checksums --wal-segsize=1 --waldir=/wal/pg
   printf '%s\\n' max_wal_size=8MB min_wal_size=2MB "unix_socket_directories='/tmp'" >> $PGDATA/postgresql.conf
-  {_AS_POSTGRES} pg_ctl -o '-c listen_addresses= -c fsync=off' start
+  {AS_POSTGRES} pg_ctl -o '-c listen_addresses= -c fsync=off' start
   pgbench --initialize --quiet --scale=1
-  {_AS_POSTGRES} pg_ctl stop
+  {AS_POSTGRES} pg_ctl stop
 fi
 rm -f $PGDATA/postmaster.pid
-exec {_AS_POSTGRES} postgres
+exec {AS_POSTGRES} postgres
 """
 #: Each of pgbench's transactions adds the same amount to these four.
 _SUMS = (
@@ -52,26 +52,26 @@ def start(cluster: Cluster, name: str, *flags: str, options: str = "") -> Runnin
 def wait_ready(cluster: Cluster, name: str) -> RunningTask:
     """Waits until the service's task accepts connections."""
     (task,) = cluster.wait_running(name, 1, _TIMEOUT_S)
-    probe = (task.node, task.container, "sh", "-c", f"{_ENV}; pg_isready --host=127.0.0.1")
+    probe = (task.node, task.container, "sh", "-c", f"{ENV}; pg_isready --host=127.0.0.1")
     wait_until(lambda: cluster.inside(*probe).returncode == 0, 120, "PostgreSQL is ready", interval_s=1.0)
     return task
 
 
 def begin_load(cluster: Cluster, task: RunningTask, transactions_per_s: int = 50) -> None:
     """Runs pgbench until the task ends."""
-    script = f"{_ENV}; exec pgbench --no-vacuum --client=2 --time=86400 --rate={transactions_per_s}"
+    script = f"{ENV}; exec pgbench --no-vacuum --client=2 --time=86400 --rate={transactions_per_s}"
     cluster.lab.docker(task.node, "exec", "--detach", task.container, "sh", "-c", script)
 
 
 def check(cluster: Cluster, task: RunningTask) -> int:
     """Asserts that the task's database is intact, and returns how many transactions it has."""
-    argv = ("exec", task.container, "sh", "-ec", f"{_ENV}; {_CHECK}")
+    argv = ("exec", task.container, "sh", "-ec", f"{ENV}; {_CHECK}")
     return _transactions(cluster.lab.docker(task.node, *argv, timeout_s=_TIMEOUT_S).stdout)
 
 
 def check_volumes(cluster: Cluster, host: str, data: str, wal: str) -> int:
     """As ``check``, for a database that is started on two unused volumes of a host."""
-    script = f"{_ENV}; rm -f $PGDATA/postmaster.pid; {_AS_POSTGRES} pg_ctl --timeout=300 start >&2; {_CHECK}"
+    script = f"{ENV}; rm -f $PGDATA/postmaster.pid; {AS_POSTGRES} pg_ctl --timeout=300 start >&2; {_CHECK}"
     run = ("run", "--rm", "--network=none", f"--volume={data}:/data", f"--volume={wal}:/wal", debian_image.NAME)
     return _transactions(cluster.lab.docker(host, *run, "sh", "-ec", script, timeout_s=_TIMEOUT_S).stdout)
 

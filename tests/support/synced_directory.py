@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from pyswarm.agent.volumes.backups.jobs import unpack
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.sync.jobs import compare, write
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.deploy.storage.directories import baseline as rules

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from pyswarm.agent.volumes.backups.blocks import update_copy
-from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, as_pattern, is_unchanged, survey
+from pyswarm.agent.volumes.backups.survey import CLOCK_MARGIN_S, is_unchanged, survey
 from pyswarm.agent.volumes.local.directories import file_sizes, flush
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed, output_of, started
 from pyswarm.common.text import excerpt
@@ -40,11 +40,10 @@ class RsyncCopy:
         self.target = target
         self._source = source
         self._guard = guard
-        excluded = [f"--exclude=/{_rsync_pattern(str(path.relative_to(source.path)))}" for path in source.excluded]
         self._argv = [
             rsync,
             *_RSYNC_OPTIONS,
-            *excluded,
+            *source.rsync_excludes(),
             f"{source.path}{'' if source.is_file else '/'}",
             f"{target}/",
         ]
@@ -59,7 +58,7 @@ class RsyncCopy:
         # A write through a memory mapping changes the file's time only if its page is clean.
         await flush(self._source.path)
         # Looking for zeros nearly doubles rsync's work. ``file_sizes`` would enter the excluded file systems.
-        keeps_holes = bool(self._source.excluded) or (await file_sizes(self._source.path)).is_sparse
+        keeps_holes = bool(self._source.shares) or (await file_sizes(self._source.path)).is_sparse
         try:
             await self._guard(partial(self._update, [], keeps_holes=keeps_holes))
         except ProgramFailed as exc:
@@ -145,11 +144,6 @@ class SnapshotCopy:
 
 
 Copy = RsyncCopy | ReflinkCopy | SnapshotCopy
-
-
-def _rsync_pattern(path: str) -> str:
-    """rsync takes a backslash as an escape only in a pattern with a wildcard."""
-    return as_pattern(path) if set(path) & set("*?[") else path
 
 
 async def remove_tree(directory: Path) -> None:

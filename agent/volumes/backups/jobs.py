@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.backups.repository import VolumeRepository
 from pyswarm.agent.volumes.backups.sources import Frozen, Sources
 from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
-from pyswarm.agent.volumes.local.directories import flush
+from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError, Unavailable
@@ -130,7 +130,7 @@ class BackupJobs:
             devices = await copies.devices_in(source)
             snapshot = await restic.backup(source, name, devices, job.progress)
             count, altered = await restic.altered_in(source)
-            snapshot = replace(snapshot, skipped_devices=len(devices))
+            snapshot = replace(snapshot, skipped_devices=len(devices), disk_bytes=await used_bytes(source))
             return BackupResult(snapshot=snapshot, pause_s=pause_s, altered=altered, altered_count=count)
 
         made = {}

@@ -14,7 +14,7 @@ import aiohttp
 import msgspec
 
 from pyswarm.agent.volumes.backups import altered, chroot, holes
-from pyswarm.agent.volumes.backups.survey import as_pattern
+from pyswarm.agent.volumes.paths.files import as_pattern
 from pyswarm.common.backupstores.requests import listed_names
 from pyswarm.common.backupstores.rest import LIST_TYPE
 from pyswarm.common.backupstores.restic import Restic

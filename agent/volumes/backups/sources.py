@@ -15,7 +15,7 @@ from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.replicas import NotPrimary
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock

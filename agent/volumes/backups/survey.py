@@ -2,10 +2,9 @@
 
 import asyncio
 import hashlib
-import re
 import time
 
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files, as_pattern
 from pyswarm.common.system.programs import PIECE_BYTES, ProgramFailed, started
 from pyswarm.common.types.backup import Survey
 
@@ -73,8 +72,3 @@ async def _walk(files: Files, limit_bytes: int | None = None) -> tuple[Survey, f
 async def is_unchanged(files: Files, before: Survey) -> bool:
     """Whether no file has changed since an earlier survey."""
     return bool(before.fingerprint) and (await _walk(files))[0].fingerprint == before.fingerprint
-
-
-def as_pattern(path: str) -> str:
-    """The pattern of find or restic that matches only this path."""
-    return re.sub(r"([\\*?\[])", r"\\\1", path)

@@ -16,8 +16,9 @@ from pyswarm.agent.volumes.local.foreign_use import ForeignUseWatcher
 from pyswarm.agent.volumes.local.snapshots import Snapshots
 from pyswarm.agent.volumes.local.space import is_nearly_full
 from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, VolumeStore
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
-from pyswarm.agent.volumes.paths.inspection import Files, Inspector
+from pyswarm.agent.volumes.paths.inspection import Inspector
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError

@@ -19,7 +19,7 @@ from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.moves import rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
@@ -79,7 +79,8 @@ class Mover:
         self._baselines.pop(moved.name, None)
         if not files.is_file:
             self._keep_baseline(moved.name, await Baseline.of(files.path))
-        return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=await used_bytes(files.path))
+        size_bytes = await used_bytes(files.path, files.excluded)
+        return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=size_bytes)
 
     async def _source_files(self, moved: MovedVolume, *, tasks_may_run: bool) -> Files:
         if not is_path(moved.name):
@@ -87,9 +88,9 @@ class Mover:
             await self._require_unused(await self._found(moved.name), tasks_may_run=tasks_may_run)
             return Files(directory)
         files = await self._paths.files(moved.name, moved.mount_point)
-        if files.excluded:
+        if files.shares:
             raise FailedPrecondition(
-                f"{moved.name} contains the network file system {files.excluded[0]}: unmount it"
+                f"{moved.name} contains the network file system {files.shares[0]}: unmount it"
             )
         await self._paths.require_unused(moved.name, tasks_may_run=tasks_may_run, readers_may_run=True)
         return files

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.local.directories import file_sizes
 from pyswarm.agent.volumes.moves.changed import Baseline, receive_changed
-from pyswarm.agent.volumes.paths.inspection import Files
+from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.system.programs import (
@@ -83,6 +83,7 @@ async def send(
         *_WITH_SOCKET,
         require_program("rsync"),
         *await _options(files.path, is_first=is_first),
+        *files.rsync_excludes(),
         "--rsh",
         _REMOTE_SHELL,
         f"./{name}",

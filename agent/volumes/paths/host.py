@@ -3,24 +3,26 @@
 import asyncio
 import itertools
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
-
-from msgspec.structs import replace
+from typing import Generic, TypeVar
 
 from pyswarm.agent.engine import Engine
-from pyswarm.agent.volumes.paths.inspection import Files, Inspector, Seen
-from pyswarm.agent.volumes.paths.staging import Staging, entry_of, key_of
+from pyswarm.agent.volumes.paths.exchange import Exchange
+from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.agent.volumes.paths.inspection import HostTables, Inspector, Probe, Seen, guess, probe
+from pyswarm.agent.volumes.paths.names import key_of
+from pyswarm.agent.volumes.paths.staging import Staging, entry_of
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
-from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, VolumeInUse
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.durable import exchange_durably, rename_durably, write_durably
 from pyswarm.common.system.programs import output_of
 from pyswarm.common.text import escaped
 from pyswarm.common.types.hosts import PathInfo, PathState
+from pyswarm.common.types.replacement import kept_stem
 from pyswarm.common.types.volume import TaskVolume
 
 T = TypeVar("T")
@@ -29,6 +31,32 @@ T = TypeVar("T")
 _QUERY_TIMEOUT_S = 2.0
 #: A disk may have to spin up.
 _TIMEOUT_S = 30.0
+
+
+class _Calls(Generic[T]):
+    """Runs calls that hang for as long as a file server is away, with at most one thread for each key."""
+
+    def __init__(self) -> None:
+        #: By key, the call and when it began.
+        self._running: dict[str, tuple[asyncio.Future[T], float]] = {}
+
+    async def result(self, key: str, call: Callable[[], T], timeout_s: float) -> T | None:
+        """Returns None once the call has taken ``timeout_s``, and so at once if an earlier one still hangs."""
+        # The result of an earlier call may be from before a change that the caller has made.
+        if key in self._running and not await self._ends(key, timeout_s):
+            return None
+        if key not in self._running:
+            started = asyncio.ensure_future(run_in_own_thread(call, "paths"))
+            self._running[key] = started, asyncio.get_running_loop().time()
+            started.add_done_callback(lambda _: self._running.pop(key))
+        running, _ = self._running[key]
+        return running.result() if await self._ends(key, timeout_s) else None
+
+    async def _ends(self, key: str, timeout_s: float) -> bool:
+        running, began_s = self._running[key]
+        left_s = began_s + timeout_s - asyncio.get_running_loop().time()
+        await asyncio.wait([running], timeout=max(left_s, 0))
+        return running.done()
 
 
 class HostPaths:
@@ -42,33 +70,42 @@ class HostPaths:
         self._inspector = inspector
         self._notes = notes
         self._space = space
-        #: One thread for each path, which hangs for as long as the path's server is away.
-        self._looks: dict[str, asyncio.Future[Seen]] = {}
+        self._probes = _Calls[Probe]()
+        self._tables = _Calls[HostTables]()
+        self._exchanging = asyncio.Lock()
 
     # --- reading ---
 
     async def inspect(self, paths: Iterable[str]) -> list[PathInfo]:
         """Answers the leader's query."""
-        return [seen.info for seen in await asyncio.gather(*(self._seen(p, _QUERY_TIMEOUT_S) for p in paths))]
+        return [seen.info for seen in await self._see_all(list(paths), _QUERY_TIMEOUT_S)]
 
-    async def _seen(self, path: str, timeout_s: float = _TIMEOUT_S) -> Seen:
-        if not path.startswith("/") or "\0" in path:
+    async def _seen(self, path: str) -> Seen:
+        return (await self._see_all([path], _TIMEOUT_S))[0]
+
+    async def _see_all(self, paths: Sequence[str], timeout_s: float) -> list[Seen]:
+        if any(not path.startswith("/") or "\0" in path for path in paths):
             raise InvalidArgument("the order names no absolute path")
-        if (look := self._looks.get(path)) is None or look.done():
-            look = self._looks[path] = asyncio.ensure_future(run_in_own_thread(partial(self._look, path), "paths"))
-        await asyncio.wait([look], timeout=timeout_s)
-        if not look.done():
-            return self._inspector.guess(path)
-        if self._looks.get(path) is look:
-            del self._looks[path]
-        return look.result()
+        probes = await asyncio.gather(
+            *(self._probes.result(path, partial(self._probe, path), timeout_s) for path in paths)
+        )
+        tables = await self._tables.result("", self._inspector.tables, timeout_s)
 
-    def _look(self, path: str) -> Seen:
-        seen = self._inspector.look(path)
+        def judge_all() -> list[Seen]:
+            mounts = tables.mounts if tables is not None else self._inspector.mounts()
+            return [
+                guess(path, mounts) if found is None or tables is None else self._inspector.judge(found, tables)
+                for path, found in zip(paths, probes, strict=True)
+            ]
+
+        return await run_in_own_thread(judge_all, "paths")
+
+    def _probe(self, path: str) -> Probe:
+        found = probe(path)
         with suppress(OSError):
-            free_bytes, floor_bytes = self._space(seen.files.path)
-            return seen._replace(info=replace(seen.info, free_bytes=max(free_bytes - floor_bytes, 0)))
-        return seen
+            free_bytes, floor_bytes = self._space(Path(found.real))
+            return found._replace(free_bytes=max(free_bytes - floor_bytes, 0))
+        return found
 
     async def files(self, path: str, mount_point: str = "") -> Files:
         """The files to copy. Raises FailedPrecondition if they are left out, missing or off ``mount_point``."""
@@ -80,6 +117,10 @@ class HostPaths:
     async def require_for_task(self, volume: TaskVolume) -> None:
         """Raises FailedPrecondition if a task would start without the path's data."""
         seen = await self._seen(volume.name)
+        if seen.is_half_exchanged:
+            await self.require_unused(volume.name, tasks_may_run=False)
+            await self.settle_exchange(str(seen.files.path))
+            seen = await self._seen(volume.name)
         if reason := seen.why_missing(volume.mount_point) if volume.has_data else seen.gap:
             raise FailedPrecondition(
                 f"{volume.name} {reason}: mount its disk or put it back, or see 'pyswarm status'"
@@ -96,6 +137,15 @@ class HostPaths:
                     f"a link in restored data leads {source} to {escaped(str(seen.files.path))}: "
                     "replace the link, or mount its target"
                 )
+
+    async def require_leading_to(self, path: str, real_path: str) -> None:
+        """Raises FailedPrecondition unless the path's links lead to ``real_path``. A container may have changed
+        one."""
+        seen = await self._seen(path)
+        if reason := seen.info.left_out or (not seen.info.real_path and seen.info.refusal):
+            raise FailedPrecondition(f"{path} cannot be written, as it {reason}")
+        if seen.info.real_path != real_path:
+            raise FailedPrecondition(f"{path} no longer leads to {real_path}: see 'pyswarm status'")
 
     async def require_unused(self, path: str, *, tasks_may_run: bool, readers_may_run: bool = False) -> None:
         """Raises VolumeInUse if a container runs that has mounted the path or one below it."""
@@ -120,11 +170,13 @@ class HostPaths:
         """Makes the empty directory that ``staged`` opens. ``labels`` say whether the path is a single file."""
         seen, is_file = await self.require_writable(path, replaces=replaces), FILE_LABEL in labels
         is_empty = seen.info.state is PathState.EMPTY
+        if is_file and seen.is_mount_point:
+            raise FailedPrecondition(f"{path} is a mount point, but the data is a single file: name a file in it")
         if is_empty and seen.info.is_file and not is_file and not replaces:
             raise FailedPrecondition(f"{path} is a file, but the data is a directory: remove the file")
         await self.discard(path)
-        # An empty directory may be another file system than its parent. Tasks may still fill one that is replaced.
-        is_inside = is_empty and not is_file and (seen.is_mount_point or not replaces)
+        # Tasks may still fill an empty directory that is replaced, and it is then renamed with all that it has.
+        is_inside = seen.is_mount_point or (is_empty and not is_file and not replaces)
         await _uninterrupted(partial(Staging(path).create, is_inside=is_inside))
 
     @contextmanager
@@ -139,19 +191,60 @@ class HostPaths:
             return (self._notes / key_of(path)).read_bytes() == operation_id.encode()
         return False
 
+    def note_filled(self, path: str, operation_id: str) -> None:
+        """Remembers that the operation has begun to install its data."""
+        for directory in (self._notes.parent, self._notes):
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_durably(self._notes / key_of(path), operation_id.encode())
+
+    async def has_staged(self, path: str) -> bool:
+        """Whether new data waits to be installed."""
+
+        def look() -> bool:
+            with suppress(NotFound), self.staged(path) as data:
+                return data.exists()
+            return False
+
+        return await run_in_own_thread(look, "paths")
+
+    async def _seal(self, path: str, *, is_file: bool) -> None:
+        await _uninterrupted(partial(Staging(path).seal, is_file=is_file))
+        with self.staged(path) as data:
+            await output_of(["sync", "--file-system", data])
+
     async def install(self, path: str, labels: Mapping[str, str], operation_id: str) -> None:
         """Puts the new data at the path, which has to be missing or empty."""
         if not self.is_filled_by(path, operation_id):
-            await _uninterrupted(partial(Staging(path).seal, is_file=FILE_LABEL in labels))
-            with self.staged(path) as data:
-                await output_of(["sync", "--file-system", data])
+            await self._seal(path, is_file=FILE_LABEL in labels)
             await self.require_writable(path)
-            for each in (self._notes.parent, self._notes):
-                each.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_durably(self._notes / key_of(path), operation_id.encode())
+            self.note_filled(path, operation_id)
         await _uninterrupted(partial(Staging(path).install, is_file=FILE_LABEL in labels))
         await output_of(["sync", "--file-system", path])
         await self.discard(path)
+
+    async def exchange_entries(self, path: str, kept: str, operation_id: str, *, is_staged: bool) -> None:
+        """Gives a mount point the new data, or else the entries of ``kept``, which then gets the present ones. The
+        caller has checked ``require_writable`` and ``require_unused``."""
+        if is_staged:
+            await self._seal(path, is_file=False)
+        self.note_filled(path, operation_id)
+
+        def work() -> None:
+            with self.staged(path) if is_staged else entry_of(kept) as source:
+                Exchange(path).run(source, Path(kept).name)
+
+        async with self._exchanging:
+            await _uninterrupted(work)
+
+    async def settle_exchange(self, path: str) -> None:
+        """Completes or undoes an interrupted exchange of a mount point's entries, if there is one."""
+        async with self._exchanging:
+            if (await self._seen(path)).is_half_exchanged:
+                await self.require_unused(path, tasks_may_run=False)
+                try:
+                    await _uninterrupted(Exchange(path).settle)
+                except OSError as exc:
+                    raise FailedPrecondition(f"the restore of {path} cannot continue: {exc.strerror}") from exc
 
     async def discard(self, path: str) -> None:
         """Removes the new data that was not installed."""
@@ -194,17 +287,26 @@ class HostPaths:
 
     async def set_aside(self, path: str, suffix: str) -> str:
         """Renames an outdated copy to ``PATH-SUFFIX``, with a number if that is taken, and returns that path.
-        Empty if there is no data. Raises VolumeInUse while any container that is not a task mounts the path."""
-        if (await self.require_writable(path, replaces=True)).info.state is not PathState.DATA:
+        Empty if there is no data. A mount point keeps its entries under such a name inside itself. Raises
+        VolumeInUse while any container that is not a task mounts the path."""
+        await self.require_writable(path, replaces=True)
+        await self.settle_exchange(path)
+        seen = await self._seen(path)
+        if seen.info.state is not PathState.DATA:
             return ""
         await self.require_unused(path, tasks_may_run=False)
         for user in await self._engine.mount_users():
             # At its next start, a stopped container would get an empty directory.
             if not user.is_task and is_within(user.source, path):
                 raise VolumeInUse(f"container {user.container_name} uses the outdated copy of {path}: remove it")
-        names = itertools.chain([f"{path}-{suffix}"], (f"{path}-{suffix}-{n}" for n in itertools.count(2)))
+        first = f"{kept_stem(path, is_mount_point=seen.is_mount_point)}-{suffix}"
+        names = itertools.chain([first], (f"{first}-{number}" for number in itertools.count(2)))
         free = await run_in_own_thread(lambda: next(name for name in names if not os.path.lexists(name)), "paths")
-        await self.rename(path, free)
+        if seen.is_mount_point:
+            async with self._exchanging:
+                await _uninterrupted(partial(Exchange(path).run, None, Path(free).name))
+        else:
+            await self.rename(path, free)
         return free
 
 

@@ -1,4 +1,12 @@
-"""Finds out what this host has at a path, and whether the swarm may read or write there. Its calls block."""
+"""Finds out what this host has at a path, and whether the swarm may read or write there.
+
+There are three steps, so that many paths cost little more than one:
+
+1. ``probe`` asks the file system of one path. It blocks for as long as that does not answer.
+2. ``Inspector.tables`` reads what holds for all paths, such as the mounts. It comes second, because a probe makes
+   an automounter mount.
+3. ``Inspector.judge`` decides from both, without any I/O.
+"""
 
 import os
 import pwd
@@ -9,27 +17,44 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, is_data, staging_name
 from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.system.mount_table import FSTAB, MOUNTINFO, MountEntry, read_fstab, read_mounts
 from pyswarm.common.text import escaped
-from pyswarm.common.types.hosts import PathInfo, PathState
+from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
 
-#: Begins the name of the directory in which new data waits until it is complete.
-STAGING_PREFIX = ".pyswarm-incoming-"
-#: A new ext4 file system has this directory.
-LOST_AND_FOUND = "lost+found"
 _NO_LOGIN = ("nologin", "false")
 
 
-class Files(NamedTuple):
-    """The files of a volume or a path. ``excluded`` are the network file systems that are mounted among them."""
+class Probe(NamedTuple):
+    """What the file system says about a path. ``real`` is where its links lead."""
 
-    path: Path
-    is_file: bool = False
-    excluded: tuple[Path, ...] = ()
-    #: Containers may have them by a bind mount, too.
-    is_host_path: bool = False
+    path: str
+    real: str
+    state: PathState
+    mode: int
+    outside_of: tuple[str, ...]
+    #: The link or the file that is in the way of ``path``, and of ``real``, as a phrase that follows "it".
+    path_obstacle: str
+    real_obstacle: str
+    #: The mode of its ``KEPT_DIRECTORY``; 0 if it has none.
+    kept_mode: int
+    has_exchange_directory: bool
+    free_bytes: int = 0
+
+
+class HostTables(NamedTuple):
+    """What holds for all paths of this host at one moment."""
+
+    mounts: Sequence[MountEntry]
+    #: The entries of fstab that are not mounted.
+    unmounted: Sequence[MountEntry]
+    #: The directories of the engine and of pyswarm, and those of the accounts that can log in.
+    own: Sequence[str]
+    homes: Sequence[str]
 
 
 class Seen(NamedTuple):
@@ -39,6 +64,7 @@ class Seen(NamedTuple):
     files: Files
     #: Why its files may not be all that belong there, as a phrase that follows "it".
     gap: str = ""
+    is_half_exchanged: bool = False
 
     @property
     def is_mount_point(self) -> bool:
@@ -49,7 +75,26 @@ class Seen(NamedTuple):
         """Why this is not the data that was recorded on ``mount_point``, which is empty if that is not known."""
         if mount_point not in ("", self.info.mount_point):
             return f"is no longer on the file system at {mount_point}"
+        if self.is_half_exchanged:
+            return "is in the middle of a restore"
         return self.gap or ("is missing" if self.info.state is PathState.MISSING else "")
+
+
+def probe(path: str) -> Probe:
+    """Asks the file system about a path. ``free_bytes`` is left at 0."""
+    real = os.path.realpath(path)
+    state, mode = _state_and_mode(real)
+    return Probe(
+        path=path,
+        real=real,
+        state=state,
+        mode=mode,
+        outside_of=tuple(_outside_of(path, real)),
+        path_obstacle=_why_unreachable(path),
+        real_obstacle=_why_unreachable(real),
+        kept_mode=_own_mode(Path(real, KEPT_DIRECTORY)),
+        has_exchange_directory=stat.S_ISDIR(_own_mode(Path(real, EXCHANGE_DIRECTORY))),
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,71 +106,71 @@ class Inspector:
     mountinfo: Path = MOUNTINFO
     fstab: Path = FSTAB
 
-    def look(self, path: str) -> Seen:
-        """``free_bytes`` is left at 0."""
-        real = os.path.realpath(path)
-        # Before the table is read, as it makes an automounter mount.
-        state, mode = _state_and_mode(real)
-        mounts = self._mounts()
-        holder = _holder(real, mounts)
-        inside = [mount for mount in mounts if mount.point != real and is_within(mount.point, real)]
-        absent = self._unmounted(real, mounts)
-        left_out = self._why_left_out(path, real, mode, holder)
-        refusal = (
-            left_out
-            or _why_unreachable(path)
-            or next((_not_mounted(real, entry) for entry in absent), "")
-            or _why_fixed(real, state, holder, inside)
-        )
+    def mounts(self) -> list[MountEntry]:
+        """Reads the kernel's table, which never waits for a file system."""
+        return [mount for mount in read_mounts(self.mountinfo) if mount.type != "autofs"]
+
+    def tables(self) -> HostTables:
+        """Reads the mounts, fstab and the accounts. It may block."""
+        mounts = self.mounts()
+        points = {"/", *(mount.point for mount in mounts)}
+        unmounted = []
+        for entry in read_fstab(self.fstab):
+            if entry.point not in points and (point := os.path.realpath(entry.point)) not in points:
+                unmounted.append(entry._replace(point=point))
+        homes = []
+        for account in pwd.getpwall():
+            can_log_in = os.path.basename(account.pw_shell) not in _NO_LOGIN
+            if can_log_in and account.pw_dir.startswith("/") and account.pw_dir != "/":
+                homes.append(account.pw_dir)
+        own = [os.path.realpath(directory) for directory in self.own() if directory]
+        return HostTables(mounts, unmounted, own, homes)
+
+    def judge(self, found: Probe, tables: HostTables) -> Seen:
+        """Returns what a probe means for backups and restores."""
+        real = found.real
+        holder = _holder(real, tables.mounts)
+        inside = [mount for mount in tables.mounts if mount.point != real and is_within(mount.point, real)]
+        absent = [e for e in tables.unmounted if is_within(real, e.point) or is_within(e.point, real)]
+        left_out = self._why_left_out(found, holder, tables)
+        fixed = _not_mounted(real, absent[0]) if absent else _why_fixed(found, holder, inside)
         info = PathInfo(
-            state=state,
-            is_file=stat.S_ISREG(mode),
+            state=found.state,
+            is_file=stat.S_ISREG(found.mode),
             mount_point=escaped(holder.point),
             share=escaped(holder.source) if holder.is_network else "",
             left_out=escaped(left_out),
-            refusal=escaped(refusal),
-            outside_of=tuple(escaped(above) for above in _outside_of(path, real)),
+            refusal=escaped(left_out or found.path_obstacle or fixed),
+            free_bytes=found.free_bytes,
+            outside_of=tuple(escaped(above) for above in found.outside_of),
+            real_path=escaped(real),
+            real_path_refusal=escaped(left_out or found.real_obstacle or fixed),
         )
         shares = tuple(Path(mount.point) for mount in inside if mount.is_network)
-        gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, state)), "")
-        return Seen(info, Files(Path(real), info.is_file, shares, is_host_path=True), escaped(gap))
+        files = Files(Path(real), info.is_file, shares, is_host_path=True, hidden=_hidden(found, holder, inside))
+        gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, found.state)), "")
+        return Seen(info, files, escaped(gap), found.has_exchange_directory and holder.point == real)
 
-    def guess(self, path: str) -> Seen:
-        """What can be said of a path whose file system does not answer."""
-        holder = _holder(path, self._mounts())
-        info = PathInfo(
-            state=PathState.DATA,
-            mount_point=escaped(holder.point),
-            share=escaped(holder.source) if holder.is_network else "",
-            refusal="does not answer",
-        )
-        return Seen(info, Files(Path(path)), info.refusal)
-
-    def _mounts(self) -> list[MountEntry]:
-        return [mount for mount in read_mounts(self.mountinfo) if mount.type != "autofs"]
-
-    def _unmounted(self, real: str, mounts: Sequence[MountEntry]) -> list[MountEntry]:
-        """The entries of fstab above and below the path that are not mounted."""
-        points = {"/", *(mount.point for mount in mounts)}
-        entries = (entry for entry in read_fstab(self.fstab) if entry.point not in points)
-        resolved = (entry._replace(point=os.path.realpath(entry.point)) for entry in entries)
-        return [
-            entry
-            for entry in resolved
-            if entry.point not in points and (is_within(real, entry.point) or is_within(entry.point, real))
-        ]
-
-    def _why_left_out(self, path: str, real: str, mode: int, holder: MountEntry) -> str:
-        own = [os.path.realpath(directory) for directory in self.own() if directory]
-        accounts = (each for each in pwd.getpwall() if os.path.basename(each.pw_shell) not in _NO_LOGIN)
-        homes = [each.pw_dir for each in accounts if each.pw_dir.startswith("/") and each.pw_dir != "/"]
-        if reason := self.rule(path, own, homes):
+    def _why_left_out(self, found: Probe, holder: MountEntry, tables: HostTables) -> str:
+        if reason := self.rule(found.path, tables.own, tables.homes):
             return reason
-        if reason := self.rule(real, own, homes):
-            return f"leads to {real}, which {reason}"
-        if mode and not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
-            return "is a socket" if stat.S_ISSOCK(mode) else "is a device or a pipe"
+        if found.real != found.path and (reason := self.rule(found.real, tables.own, tables.homes)):
+            return f"leads to {found.real}, which {reason}"
+        if found.mode and not (stat.S_ISDIR(found.mode) or stat.S_ISREG(found.mode)):
+            return "is a socket" if stat.S_ISSOCK(found.mode) else "is a device or a pipe"
         return "is in memory" if holder.type in ("tmpfs", "ramfs") else ""
+
+
+def guess(path: str, mounts: Sequence[MountEntry]) -> Seen:
+    """Returns what can be said of a path whose file system does not answer."""
+    holder = _holder(path, mounts)
+    info = PathInfo(
+        state=PathState.DATA,
+        mount_point=escaped(holder.point),
+        share=escaped(holder.source) if holder.is_network else "",
+        refusal=NO_ANSWER,
+    )
+    return Seen(info, Files(Path(path)), NO_ANSWER)
 
 
 def _state_and_mode(path: str) -> tuple[PathState, int]:
@@ -141,11 +186,14 @@ def _state_and_mode(path: str) -> tuple[PathState, int]:
 
 def _is_empty(directory: str) -> bool:
     with os.scandir(directory) as entries:
-        return all(
-            entry.is_dir(follow_symlinks=False)
-            and (entry.name.startswith(STAGING_PREFIX) or (entry.name == LOST_AND_FOUND and not os.listdir(entry)))
-            for entry in entries
-        )
+        return not any(map(is_data, entries))
+
+
+def _own_mode(path: Path) -> int:
+    """Returns the mode of the entry itself, even if that is a link; 0 if it cannot be seen."""
+    with suppress(OSError):
+        return path.lstat().st_mode
+    return 0
 
 
 def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
@@ -154,20 +202,33 @@ def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
     return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
 
 
+def _hidden(found: Probe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:
+    """Returns where pyswarm may have directories of its own in the path."""
+    if not stat.S_ISDIR(found.mode):
+        return ()
+    points = [mount.point for mount in inside if not mount.is_network]
+    # A disk keeps its replaced data when it is mounted further up later.
+    if holder.point == found.real or found.kept_mode:
+        points.append(found.real)
+    hidden = []
+    for point in points:
+        hidden += [Path(point, name) for name in (KEPT_DIRECTORY, EXCHANGE_DIRECTORY, staging_name(point))]
+    return tuple(hidden)
+
+
 def _outside_of(path: str, real: str) -> list[str]:
     parents = map(str, Path(path).parents) if real != path else ()
     return [above for above in parents if not is_within(real, os.path.realpath(above))]
 
 
 def _why_unreachable(path: str) -> str:
-    for each in (*reversed(Path(path).parents), Path(path)):
-        with suppress(OSError):
-            mode = each.lstat().st_mode
-            if stat.S_ISLNK(mode):
-                return "is a symbolic link" if each == Path(path) else f"is below the symbolic link {each}"
-            if each != Path(path) and not stat.S_ISDIR(mode):
-                return f"is below {each}, which is not a directory"
-    return ""
+    for above in reversed(Path(path).parents):
+        mode = _own_mode(above)
+        if stat.S_ISLNK(mode):
+            return f"is below the symbolic link {above}"
+        if mode and not stat.S_ISDIR(mode):
+            return f"is below {above}, which is not a directory"
+    return "is a symbolic link" if stat.S_ISLNK(_own_mode(Path(path))) else ""
 
 
 def _not_mounted(path: str, entry: MountEntry) -> str:
@@ -184,10 +245,12 @@ def _hides_data(entry: MountEntry, path: str, state: PathState) -> bool:
     return not entry.is_network and "noauto" not in entry.options
 
 
-def _why_fixed(path: str, state: PathState, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
+def _why_fixed(found: Probe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
     """Why no other data can take the path's place."""
     if inside:
         return f"contains the mount point {inside[0].point}"
-    if holder.point == path and (state is PathState.DATA or not os.path.isdir(path)):
-        return "is a mount point that is not empty"
+    if holder.point == found.real and not stat.S_ISDIR(found.mode):
+        return "is a mount point, but not a directory"
+    if holder.point == found.real and found.kept_mode and not stat.S_ISDIR(found.kept_mode):
+        return f"contains {KEPT_DIRECTORY}, which is not a directory"
     return "is on a read-only file system" if "ro" in holder.options else ""

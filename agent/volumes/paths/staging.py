@@ -5,25 +5,19 @@ could replace one by a link at any time. So each is opened without following lin
 descriptor. All calls block.
 """
 
-import hashlib
 import os
 import stat
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from pyswarm.agent.volumes.paths.inspection import LOST_AND_FOUND, STAGING_PREFIX
+from pyswarm.agent.volumes.paths.names import LOST_AND_FOUND, staging_name
 from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.system.attributes import copy_attributes, remove_xattr
 from pyswarm.common.system.durable import rename_durably
 
 _DATA = "data"
 _PRIVILEGES = stat.S_ISUID | stat.S_ISGID
-
-
-def key_of(path: str) -> str:
-    """Stands for the path in the names of files."""
-    return hashlib.sha256(path.encode()).hexdigest()[:16]
 
 
 @contextmanager
@@ -41,6 +35,16 @@ def opened(directory: Path, *, creates: bool = False) -> Iterator[Path]:
 
 
 @contextmanager
+def opened_in(directory: Path, name: str) -> Iterator[Path]:
+    """Like ``opened``, for an entry of a directory that is opened already."""
+    descriptor = os.open(directory / name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        yield Path(f"/proc/{os.getpid()}/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
 def entry_of(path: str | Path) -> Iterator[Path]:
     """The path, in its ``opened`` directory."""
     with opened(Path(path).parent) as parent:
@@ -52,7 +56,7 @@ class Staging:
 
     def __init__(self, path: str) -> None:
         self._path = Path(path)
-        self.name = STAGING_PREFIX + key_of(path)
+        self.name = staging_name(path)
 
     @contextmanager
     def holder(self) -> Iterator[Path | None]:
@@ -81,14 +85,11 @@ class Staging:
         with self.holder() as holder:
             if holder is None:
                 raise NotFound(f"the new data for {self._path} was removed")
-            descriptor = os.open(holder / self.name, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW)
-        try:
-            status = os.fstat(descriptor)
-            if status.st_uid != os.geteuid() or status.st_mode & 0o077:
-                raise FailedPrecondition(f"others can change the new data for {self._path}: try again")
-            yield Path(f"/proc/{os.getpid()}/fd/{descriptor}/{_DATA}")
-        finally:
-            os.close(descriptor)
+            with opened_in(holder, self.name) as staging:
+                status = staging.stat()
+                if status.st_uid != os.geteuid() or status.st_mode & 0o077:
+                    raise FailedPrecondition(f"others can change the new data for {self._path}: try again")
+                yield staging / _DATA
 
     def seal(self, *, is_file: bool) -> None:
         """Takes from the new files what would give the users of this host other privileges."""

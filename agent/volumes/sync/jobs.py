@@ -10,8 +10,8 @@ from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.paths.inspection import Files
-from pyswarm.agent.volumes.paths.staging import key_of
+from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.agent.volumes.paths.names import key_of
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import output_of, started

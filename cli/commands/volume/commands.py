@@ -234,7 +234,7 @@ def adopt(client: Client, ref: str, slot: str) -> None:
 
     Without a service, the volume takes the place of the missing one of its name, or is chosen among several that
     no service has used. One that was made for an image's VOLUME returns to its service, or goes to the SERVICE
-    that is about to replace it.
+    that is about to replace it. For a path whose symbolic link has changed, this accepts the link's new target.
     """
     node, name = split_ref(ref)
     if not name:

@@ -23,6 +23,7 @@ class RestorePlan(NamedTuple):
     left_out: list[Any]
     replaced: str
     running_id: str
+    mount_points: Sequence[str] = ()
 
 
 def plan_restore(
@@ -36,7 +37,9 @@ def plan_restore(
     if not parts and not running:
         reason = f"{left_out[0]['Volume']}: {_why(left_out[0])}" if left_out else "it has no data"
         raise CliError(escaped(f"nothing of project {project} can be restored: {reason}"))
-    return RestorePlan(project, parts, left_out, replaced, running[0] if running else "")
+    return RestorePlan(
+        project, parts, left_out, replaced, running[0] if running else "", answer.get("MountPoints", [])
+    )
 
 
 def _rfc3339(seconds: str) -> str:
@@ -62,6 +65,8 @@ def show(plan: RestorePlan) -> None:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
     emit("The project is stopped for the swap, and its present data is kept.")
+    for ref in plan.mount_points:
+        emit(escaped(f"{ref} is a mount point, so the project is also stopped while that backup is written."))
 
 
 def _why(part: Any) -> str:
@@ -85,5 +90,5 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
 
 def show_replaced(project: str, time: str) -> None:
     """Prints the way back to the data that a restore has replaced."""
-    note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
+    note(f"The replaced data is kept with each volume, under a name that ends with {time}.")
     note(f"  Bring it back: pyswarm compose -p {project} restore --replaced {time}")

@@ -25,7 +25,7 @@ from pyswarm.common.types import (
     VolumeSpec,
 )
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.operation import Operation
+from pyswarm.common.types.operation import Operation, StreamEnd
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import VOLUME_NAME, parse_pause, with_options
@@ -40,13 +40,16 @@ from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
 from pyswarm.manager.resources.volume_records.path_stacks import stacks_in, stacks_label
+from pyswarm.manager.resources.volume_records.presence import ask_about_paths, ask_before_restore
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import create, read, records, replacement, restore, verify
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
@@ -56,7 +59,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class VolumeBackups:
     """Runs on the leader only; every method may raise NotLeader."""
 
-    def __init__(self, store: Store, volumes: VolumeControl) -> None:
+    def __init__(self, store: Store, volumes: VolumeControl, queries: QueryBroker) -> None:
+        self._queries = queries
         self._store = store
         self._volumes = volumes
 
@@ -151,6 +155,7 @@ class VolumeBackups:
             raise NotFound(f"there is no volume {name} to replace: check its name, or leave out --replace")
         if request.replace and real:
             return await self._replace(request, real, context.entry_node_id)
+        reports = await self._ask_about_path(name, request.node) if is_path(name) else {}
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             view = tx.view
@@ -170,6 +175,9 @@ class VolumeBackups:
             node = _named_node(view, request.node) or _node_for(view, backup)
             if is_path(name):
                 require_own_path(caller, node.id, name, view)
+                size_bytes = room_for(backup)
+                if (refusal := why_not_restorable(view, node, name, reports, size_bytes=size_bytes)) is not None:
+                    raise refusal.error()
                 spec = VolumeSpec(name=name, labels=_path_labels(caller, backup))
             else:
                 spec = VolumeSpec(name=name, labels={**_stack_label(view, name, caller, backup), **labels})
@@ -180,6 +188,12 @@ class VolumeBackups:
 
         operation, node_id = await self._store.update(build, reason="volume restore")
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
+
+    async def _ask_about_path(self, path: str, node_ref: str) -> PathReports:
+        view = self._store.view
+        named = _named_node(view, node_ref)
+        nodes = view.nodes.values() if named is None else [named]
+        return await ask_about_paths(self._queries, view, [path], {node.id for node in nodes})
 
     async def _replace(
         self, request: pb.RestoreVolumeRequest, found: Sequence[VolumeInfo], gateway_id: str
@@ -198,20 +212,26 @@ class VolumeBackups:
             ref = volume_ref(self._store.view, target)
             raise FailedPrecondition(f"volume {request.name} is a part of {ref}: name that to replace all of it")
         other = await self._source_volume(request.backup)
+        reports = await ask_before_restore(self._queries, self._store.view, [target])
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             view, volume = tx.view, tx.view.volumes.find(target.id)
             caller = require_caller(view, ORIGIN.get())
             require_writable(caller, volume)
-            node = replacement.node_for(view, volume, None if is_its_node else _named_node(view, request.node))
-            if is_path(path) and node.id != volume.node_id:
-                require_own_path(caller, node.id, path, view)
+            source: Backup | StreamEnd | Volume
             if other is not None:
-                return replacement.begin(tx, volume, view.volumes.find(other.id), node), node.id
-            if volume.settings.size_bytes:
+                source = view.volumes.find(other.id)
+            elif request.backup:
+                source = records.find_backup(callers_view(view), request.backup)
+            else:
+                source = gateway_end(view, gateway_id)
+            named = None if is_its_node else _named_node(view, request.node)
+            planned = replacement.plan(view, volume, source, reports, named)
+            if is_path(path) and planned.node.id != volume.node_id:
+                require_own_path(caller, planned.node.id, path, view)
+            if other is None and volume.settings.size_bytes:
                 require_allowance(caller, view, volume.settings.size_bytes)
-            backup = records.find_backup(callers_view(view), request.backup) if request.backup else None
-            return replacement.begin(tx, volume, backup or gateway_end(view, gateway_id), node), node.id
+            return replacement.begin(tx, planned), planned.node.id
 
         operation, node_id = await self._store.update(build, reason="volume replace")
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, Service, Volume, VolumeClaim, VolumeInfo, VolumeQuery
@@ -29,9 +30,10 @@ from pyswarm.manager.resources.volume_records.copies import (
     recovery_command,
 )
 from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.links import is_acceptable
 from pyswarm.manager.resources.volume_records.mounts import follows
 from pyswarm.manager.resources.volume_records.outdated import forget_copy, outdated_on
-from pyswarm.manager.resources.volume_records.presence import inspect_paths
+from pyswarm.manager.resources.volume_records.presence import as_inspected, inspect_paths
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
 from pyswarm.manager.resources.volume_records.stranded import (
     hostname_of,
@@ -81,6 +83,10 @@ class VolumeCopies:
         names, answers = await self._names_on(nodes)
         if is_path(name) and not request.node:
             raise InvalidArgument(f"name the host of the path, as in {on_host('NODE', excerpt(name))}")
+        if is_path(name) and not request.slot:
+            for node_id in names:
+                if notes := await self._accept_link(node_id, name):
+                    return pb.WarningsReply(warnings=notes)
         for node_id in names:
             names[node_id] |= await self._paths_on(node_id, name)
         holders = sorted(node_id for node_id, found in names.items() if name in found)
@@ -105,6 +111,31 @@ class VolumeCopies:
             lambda tx: _adopt(tx, request.slot, name, target, names[target]), reason="volume adopt"
         )
         return pb.WarningsReply(warnings=notes)
+
+    async def _accept_link(self, node_id: str, path: str) -> list[str]:
+        """Records where the links of a recorded path now lead, if that has changed. Returns a note if it has."""
+        record = self._store.view.volumes.get(volume_id(node_id, path))
+        if record is None:
+            return []
+        info = (await inspect_paths(self._queries, node_id, [path]))[path]
+        if info.real_path in ("", path, record.real_path) or not self._store.can_store(features.PATHS_IN_PLACE):
+            return []
+        ref = _volume_ref(self._store.view, node_id, path)
+        if not is_acceptable(info):
+            reason = excerpt(info.left_out) or "has an invalid target"
+            raise FailedPrecondition(f"{ref} cannot be kept like a volume, as it {reason}")
+
+        def build(tx: Transaction) -> None:
+            present = tx.view.volumes.find(record.id)
+            require_idle(tx.view, present.id)
+            accepted = replace(present, real_path=info.real_path)
+            # An empty target on another disk stays missing, so that no task starts before it is restored.
+            if info.state is PathState.DATA:
+                accepted = as_inspected(replace(accepted, mount_point=""), info)
+            tx.update(accepted)
+
+        await self._store.update(build, reason="volume adopt")
+        return [f"{ref} is restored at {info.real_path} from now on"]
 
     async def _paths_on(self, node_id: str, name: str) -> set[str]:
         """The paths that the node has, of those that may be adopted together with ``name``."""

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
-from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import abridged, excerpt
@@ -21,7 +21,8 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import is_lost, remedies, volume_ref
 from pyswarm.manager.resources.volume_records.groups import Slot, group_of
-from pyswarm.manager.resources.volume_records.mounts import innermost
+from pyswarm.manager.resources.volume_records.links import with_first_target
+from pyswarm.manager.resources.volume_records.mounts import innermost, volume_id
 from pyswarm.manager.resources.volume_records.outdated import (
     forget_copy,
     outdated_copies,
@@ -41,12 +42,11 @@ from pyswarm.manager.resources.volume_records.relocation import move_claims
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.actions import VOLUME_ADOPTED
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
+from pyswarm.manager.volume_data.operations.restorability import why_backups_are_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_idle, require_upgraded, running_on
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
-#: One transaction stores them all.
-MAX_PATHS = 150
 _MAX_NAME_CHARS = 63
 
 
@@ -116,11 +116,29 @@ def _record(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInf
             tx.update(missing := as_inspected(volume, infos[path]))
             ref, ways = volume_ref(view, missing), remedies(view, missing)
             notes.append(f"{ref} is missing, so its services wait until it is back; otherwise {ways}")
+    notes += _record_links(tx, node, infos)
     return notes + [
         f"the settings of {path} have no effect, as it is a part of {outer}"
         for path in sorted({path for own in uses.values() for path, use in own.items() if use.options})
         if (outer := innermost(records, path)) not in ("", path)
     ]
+
+
+def _record_links(tx: Transaction, node: Node, infos: Mapping[str, PathInfo]) -> list[str]:
+    """Records the targets of links that are seen for the first time. Returns a warning for each path whose backups
+    could not be restored in place."""
+    view, warnings = tx.view, []
+    reports = {volume_id(node.id, path): info for path, info in infos.items()}
+    for path, record in sorted(paths_on(view, node.id).items()):
+        if path not in infos:
+            continue
+        linked = with_first_target(view, record, infos[path]) if tx.can_store(features.PATHS_IN_PLACE) else record
+        if linked != record:
+            tx.update(linked)
+        if not linked.is_missing and (refusal := why_backups_are_not_restorable(view, linked, reports)):
+            verb = "may not be restorable" if refusal.is_unknown else "cannot be restored"
+            warnings.append(f"the backups of {path} {verb} in place, as {refusal.cause}: {refusal.remedy}")
+    return warnings
 
 
 def _adopt_copies(tx: Transaction, node: Node, uses: Uses, infos: Mapping[str, PathInfo]) -> list[str]:

@@ -19,8 +19,11 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
+from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -29,7 +32,8 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class ProjectDataControl:
     """Runs on the leader only; every method may raise NotLeader."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys) -> None:
+    def __init__(self, store: Store, raft: RaftLeadership, surveys: Surveys, queries: QueryBroker) -> None:
+        self._queries = queries
         self._store = store
         self._raft = raft
         self._surveys = surveys
@@ -64,28 +68,40 @@ class ProjectDataControl:
     async def plan(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
         """What a restore would put back, or else the one that is in progress."""
         await self._raft.read_barrier()
+        reports = await self._ask_about_paths(request.name)
         view = self._store.view
         caller = _caller(view, request.name)
         if (running := restore.running_for(view, request.name)) is not None:
             return object_reply(ProjectData(operations=(running.id,)))
         wanted = decoded(request.options, ProjectRestoreRequest)
-        return object_reply(_choose(view, caller, request.name, wanted).plan)
+        chosen = _choose(view, caller, request.name, wanted)
+        mount_points = []
+        for planned in choice.plan_replacements(view, chosen, reports):
+            if planned.is_mount_point and isinstance(planned.source, Backup):
+                mount_points.append(data.shown(view, planned.volume))
+        return object_reply(replace(chosen.plan, mount_points=tuple(mount_points)))
+
+    async def _ask_about_paths(self, project: str) -> PathReports:
+        view = self._store.view
+        _caller(view, project)
+        return await ask_before_restore(self._queries, view, data.volumes_of(view, project))
 
     @handles(calls.RESTORE_PROJECT)
     async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
         """Starts the restore, unless a backup is in progress."""
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)
+        reports = await self._ask_about_paths(project)
 
         def build(tx: Transaction) -> ProjectData:
-            caller = _caller(tx.view, project)
-            plan, sources = _choose(tx.view, caller, project, wanted)
-            if plan.waits_for:
-                return plan
-            if not sources:
+            chosen = _choose(tx.view, _caller(tx.view, project), project, wanted)
+            if chosen.plan.waits_for:
+                return chosen.plan
+            if not chosen.sources:
                 raise NotFound(f"there is nothing to restore for project {excerpt(project)}")
-            op = restore.begin(tx, project, sources, wanted.replaced, stays_stopped=wanted.stay_stopped)
-            return replace(plan, operations=(op.id,))
+            plans = choice.plan_replacements(tx.view, chosen, reports)
+            op = restore.begin(tx, project, plans, wanted.replaced, stays_stopped=wanted.stay_stopped)
+            return replace(chosen.plan, operations=(op.id,))
 
         return object_reply(await self._store.update(build, reason="project restore"))
 

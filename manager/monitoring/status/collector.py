@@ -124,6 +124,7 @@ class StatusCollector:
 
     async def current(self, caller: User | None) -> SwarmStatus:
         """The status as the leader knows it, limited to the caller's stacks."""
+        await self.losses.refresh_paths()
         status = await self._shared(caller, None)
         return replace(status, problems=await self._tails.add_to(status.problems))
 
@@ -187,6 +188,7 @@ class StatusCollector:
             # A user who is limited to stacks is not told about the containers of others.
             outdated_uses=observer.outdated_uses if view is self._store.view else {},
             clock_offsets_s=self._clock_offsets_s(),
+            path_reports=self.losses.facts().path_infos if no_leader is None else {},
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

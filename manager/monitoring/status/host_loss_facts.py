@@ -16,16 +16,18 @@ from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
-from pyswarm.manager.resources.volume_records.presence import by_volume_id
+from pyswarm.manager.resources.volume_records.presence import ask_about_paths
 from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.manager.volume_data.recovery.host_loss import Facts, bind_sources, devices
-from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS, LIST_VOLUMES
+from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
 
 #: Returns the addresses of a name; none if it has no record.
 Resolve = Callable[[str], Awaitable[frozenset[str]]]
 
 #: For the nodes, and again for all names. What has no answer by then keeps its last one.
 _TIMEOUT_S = 2.0
+#: Users ask for the status when a host has just died, and must not wait for that host.
+_BRIEF_TIMEOUT_S = 0.3
 _MAX_PATHS = 1000
 
 
@@ -87,18 +89,31 @@ class FactFinder:
 
     async def ask_volumes(self) -> None:
         """Asks again what the nodes have under the names of the swarm's volumes, and at its paths."""
-        await asyncio.gather(self._ask_strays(), self._ask_recorded_paths())
+        await asyncio.gather(self._ask_strays(), self.ask_recorded_paths())
 
-    async def _ask_recorded_paths(self) -> None:
+    def lacks_path_reports(self) -> bool:
+        """Returns whether a node that should know has said nothing about a recorded path."""
         view = self._store.view
-        paths = sorted({volume.spec.name for volume in view.volumes.values() if is_path(volume.spec.name)})
-        nodes = (n for n in view.nodes.values() if read_by(n.description) >= features.HOST_PATHS)
-        requests = {node.id: paths for node in nodes if paths and not node.status.is_away}
-        if not requests:
-            self._path_infos = {}
-            return
-        answers = await self._queries.ask_all(INSPECT_PATHS, requests, at_most_s=_TIMEOUT_S)
-        self._path_infos = by_volume_id(requests, answers.replies)
+        paths = _recorded_paths(view)
+        for node in view.nodes.values():
+            can_answer = read_by(node.description) >= features.HOST_PATHS and not node.status.is_away
+            if can_answer and any(volume_id(node.id, path) not in self._path_infos for path in paths):
+                return True
+        return False
+
+    async def ask_recorded_paths(self) -> None:
+        """Asks again what the nodes have at the swarm's paths. An earlier answer of a node that gives none now is
+        dropped, so that no plan counts on that node."""
+        view = self._store.view
+        node_ids = {node.id for node in view.nodes.values()}
+        self._path_infos = await ask_about_paths(self._queries, view, _recorded_paths(view), node_ids)
+
+    async def ask_recorded_paths_briefly(self) -> None:
+        """Takes in the answers that come at once, and keeps the last ones of the other nodes."""
+        view = self._store.view
+        node_ids = {node.id for node in view.nodes.values()}
+        reports = await ask_about_paths(self._queries, view, _recorded_paths(view), node_ids, _BRIEF_TIMEOUT_S)
+        self._path_infos = self._path_infos | reports
 
     async def _ask_strays(self) -> None:
         view = self._store.view
@@ -147,6 +162,10 @@ class FactFinder:
                     self._addresses[name] = self._addresses.pop(name, frozenset())
                     found = await resolve(name)
                     self._addresses[name] = found
+
+
+def _recorded_paths(view: View) -> list[str]:
+    return sorted({volume.spec.name for volume in view.volumes.values() if is_path(volume.spec.name)})
 
 
 def _accounted_for(view: View) -> set[str]:

@@ -45,6 +45,7 @@ class HostLosses:
         self._finder = finder
         self._lock = asyncio.Lock()
         self._last: _Round | None = None
+        self._paths_due_s = 0.0
 
     async def run(self) -> None:
         """Plans until cancelled."""
@@ -58,10 +59,23 @@ class HostLosses:
                     await self._finder.refresh()
                     await self._plan_all()
                 due_s = self._clock.monotonic() + ROUND_S
+            elif self._is_small() and self._finder.lacks_path_reports():
+                with suppress(NotLeader):
+                    await self._finder.ask_recorded_paths()
 
     def facts(self) -> Facts:
         """What was last found out beside the store."""
         return self._finder.facts()
+
+    async def refresh_paths(self) -> None:
+        """Asks the nodes of a small swarm about its paths, for a user who is about to see what follows from them.
+        May raise NotLeader."""
+        if self._is_small() and self._clock.monotonic() >= self._paths_due_s:
+            self._paths_due_s = self._clock.monotonic() + _MAX_AGE_S
+            await self._finder.ask_recorded_paths_briefly()
+
+    def _is_small(self) -> bool:
+        return len(self._store.view.tasks) <= MAX_TASKS_ON_REQUEST
 
     async def recovery_facts(self) -> Facts:
         """The facts, after asking the nodes for their volumes again. May raise NotLeader."""
@@ -76,7 +90,7 @@ class HostLosses:
 
     async def recent(self) -> Sequence[HostLossPlan]:
         """The plans for all nodes: new ones in a small swarm, and else those of the last round."""
-        if len(self._store.view.tasks) <= MAX_TASKS_ON_REQUEST:
+        if self._is_small():
             await self._plan_all()
         return self.latest
 

@@ -40,6 +40,7 @@ from pyswarm.manager.monitoring.status.slots import SlotTrouble, Symptom
 from pyswarm.manager.monitoring.status.synchronous import synchronous_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problems
 from pyswarm.manager.monitoring.status.unprotected import unprotected
+from pyswarm.manager.monitoring.status.unrestorable import unrestorable_problems
 from pyswarm.manager.monitoring.status.unsent import unsent_problems
 from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
 from pyswarm.manager.monitoring.status.zones import zone_problems
@@ -49,6 +50,7 @@ from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
+from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
 
 MAX_PROBLEMS = 50
@@ -90,6 +92,7 @@ class Facts:
     outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = field(default_factory=dict)
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
+    path_reports: PathReports = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -115,6 +118,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         found += volumes.copy_problems(view, facts.now)
         found += delivery_problems(view)
         found += damage_problems(view)
+        found += unrestorable_problems(view, facts.path_reports)
         found += zone_problems(view)
         found += history_problems(view, facts.now)
         found += unsent_problems(view, facts.unsent)

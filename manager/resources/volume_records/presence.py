@@ -2,11 +2,13 @@
 while no task runs, and the plain volumes of release 0.3 are known to have data. For a missing volume it notes
 which nodes have one of its name."""
 
+import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import Unavailable
@@ -20,6 +22,7 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.links import with_first_target
 from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
@@ -61,6 +64,13 @@ class PresenceWatcher(StoreLoop):
             self._due.add(new.node_id)
         if isinstance(new, Node) and isinstance(old, Node) and old.status.state is not new.status.state:
             self._due.add(new.id)
+        if (
+            isinstance(new, Node)
+            and isinstance(old, Node)
+            and read_by(old.description) != read_by(new.description)
+        ):
+            # After the upgrade of the last manager, the links of all paths can be recorded.
+            self._due |= {volume.node_id for volume in self.store.view.volumes.values()}
 
     async def tick(self) -> None:
         now_s = self.clock.monotonic()
@@ -84,12 +94,15 @@ class PresenceWatcher(StoreLoop):
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         listed = {node_id: _present(found) for node_id, found in answers.replies.items()}
         can_mark = self.store.can_store(features.MISSING_VOLUMES)
+        can_record_links = self.store.can_store(features.PATHS_IN_PLACE)
         infos, silent = await self._inspect([volume for volume in volumes if is_path(volume.spec.name)])
 
         def changed(view: View, volume: Volume) -> Volume:
             if is_path(volume.spec.name):
-                is_known = volume.id in infos and not (volume.mount_point and _is_busy(view, volume))
-                return as_inspected(volume, infos[volume.id]) if is_known else volume
+                if volume.id not in infos or (volume.mount_point and _is_busy(view, volume)):
+                    return volume
+                volume = as_inspected(volume, infos[volume.id])
+                return with_first_target(view, volume, infos[volume.id]) if can_record_links else volume
             if volume.node_id in listed:
                 info = listed[volume.node_id].get(volume.spec.name)
                 is_there = info is not None and not is_substitute(volume, info)
@@ -128,6 +141,30 @@ def by_volume_id(
     """The nodes' answers about paths, by the id that a record of each has or would have."""
     pairs = ((key, pair) for key, infos in replies.items() for pair in zip(asked[key], infos, strict=False))
     return {volume_id(node_id, path): info for node_id, (path, info) in pairs}
+
+
+async def ask_about_paths(
+    queries: QueryBroker, view: View, paths: Sequence[str], node_ids: Collection[str], at_most_s: float = math.inf
+) -> dict[str, PathInfo]:
+    """Returns what these nodes have at the paths, by ``by_volume_id``. Nodes that do not answer are left out."""
+    requests = {}
+    for node in view.nodes.values():
+        can_answer = read_by(node.description) >= features.HOST_PATHS and not node.status.is_away
+        if paths and can_answer and node.id in node_ids:
+            requests[node.id] = list(paths)
+    if not requests:
+        return {}
+    answers = await queries.ask_all(INSPECT_PATHS, requests, at_most_s=at_most_s)
+    return by_volume_id(requests, answers.replies)
+
+
+async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable[Volume]) -> dict[str, PathInfo]:
+    """Asks about the paths among the volumes: their own nodes, or all nodes if one of those is gone."""
+    records = [volume for volume in volumes if is_path(volume.spec.name)]
+    node_ids = {record.node_id for record in records}
+    if any(is_gone(view, node_id) for node_id in node_ids):
+        node_ids = {node.id for node in view.nodes.values()}
+    return await ask_about_paths(queries, view, sorted({record.spec.name for record in records}), node_ids)
 
 
 async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]) -> dict[str, PathInfo]:

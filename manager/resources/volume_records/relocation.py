@@ -25,6 +25,7 @@ def relocated(volume: Volume, node_id: str) -> Volume:
         is_missing=False,
         found_on=(),
         mount_point="",
+        real_path=volume.spec.name if volume.real_path else "",
     )
 
 
@@ -39,7 +40,8 @@ def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
 def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
     """Makes the slots that keep data in ``volume`` use the volume of that name which another node has already. If
     the former node is gone, its tasks are given up, so that the next ones need not wait for them."""
-    moved = relocated(volume, node_id)
+    # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
+    moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
     if is_gone(tx.view, volume.node_id):
         _give_up_tasks(tx, volume, moved.claims)
     found = tx.view.volumes.get(moved.id) or Volume(id=moved.id, spec=volume.spec, node_id=node_id)

@@ -422,6 +422,8 @@ def _record(
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):
         raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")
+    if not tx.can_store(features.PATHS_IN_PLACE):
+        snapshot = replace(snapshot, disk_bytes=0)
     backup = Backup(
         id=data.backup_id or new_id(),
         snapshot=snapshot,

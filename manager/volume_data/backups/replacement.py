@@ -4,13 +4,16 @@ its own. Pure.
 
 If the volume's node is gone, another node gets the data and the record. As a part of a project's restore, it waits
 before the stop, before the swap and after it, so that all volumes take these steps together.
+
+A mount point has its new data restored inside itself, where its tasks could change that. The entrypoints of many
+images give every file there to their own user. So its tasks stop first.
 """
 
 import posixpath
 from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -24,7 +27,7 @@ from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, Volu
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
-from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap
+from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX, FormerData, Swap, kept_stem
 from pyswarm.common.types.replication import ReplicaOrder, Replication
 from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
@@ -39,8 +42,9 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 from pyswarm.manager.volume_data.backups import records, restore
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
-from pyswarm.manager.volume_data.operations.path_targets import making_room, require_paths
+from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.replicas import replica_order
+from pyswarm.manager.volume_data.operations.restorability import PathReports, Refusal, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
 from pyswarm.manager.volume_data.roles import decisions
@@ -62,6 +66,7 @@ MAX_SWAP_ATTEMPTS = 3
 #: Leaves room for a suffix in a volume's name.
 _MAX_STEM_CHARS = 230
 _MAX_NAME_CHARS = 255
+_MAX_FILE_STEM_BYTES = 220
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
@@ -77,12 +82,32 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     is_standby_last_copy: bool = False
 
 
-def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, node: Node) -> Operation:
-    """Starts a replacement on the node that ``node_for`` has chosen. The data comes from a backup, from the
-    archive that a gateway sends, or from another volume, which then gets the replaced data."""
-    name = volume.spec.name
-    stem = name if is_path(name) else name[:_MAX_STEM_CHARS]
-    require_paths(tx.view, node, [name])
+class Plan(NamedTuple):
+    """A replacement that nothing is known to stand in the way of."""
+
+    volume: Volume
+    #: A backup, the archive that a gateway sends, or another volume, which then gets the replaced data.
+    source: Backup | StreamEnd | Volume
+    node: Node
+    #: The volume's name, or for a path where its links lead.
+    location: str
+    is_mount_point: bool = False
+
+
+def plan(
+    view: View,
+    volume: Volume,
+    source: Backup | StreamEnd | Volume,
+    reports: PathReports,
+    named: Node | None = None,
+    *,
+    reserved_bytes: int = 0,
+) -> Plan:
+    """Returns how the volume gets the data of ``source``. ``named`` is the node that the user has chosen, and
+    ``reserved_bytes`` what other paths of the same restore need of its disk. Raises FailedPrecondition."""
+    name, is_in_place = volume.spec.name, not is_gone(view, volume.node_id)
+    size_bytes = room_for(source) + reserved_bytes
+    node = _node_for(view, volume, named, reports, size_bytes)
     if not isinstance(source, StreamEnd) and (FILE_LABEL in source.spec.labels) != (
         FILE_LABEL in volume.spec.labels
     ):
@@ -91,11 +116,23 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
         raise FailedPrecondition(
             f"another node has a newer copy of volume {name}: run 'pyswarm volume failover {name}' first"
         )
+    planned = Plan(volume, source, node, name)
+    if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
+        planned = Plan(volume, source, node, info.real_path, info.mount_point == info.real_path)
     if isinstance(source, Volume):
-        _require_swappable(tx.view, volume, source, node)
+        _require_swappable(view, planned, source)
+    return planned
+
+
+def begin(tx: Transaction, planned: Plan) -> Operation:
+    """Starts a replacement."""
+    volume, source, node, location, is_mount_point = planned
+    name = volume.spec.name
+    if isinstance(source, Volume):
         incoming = kept = source.spec.name
     else:
-        incoming, kept = stem + STAGING_SUFFIX, kept_name(name, time_in_name(tx.now))
+        incoming = (location if is_path(name) else name[:_MAX_STEM_CHARS]) + STAGING_SUFFIX
+        kept = _kept_name(kept_stem(location, is_mount_point=is_mount_point), time_in_name(tx.now))
     stack = records.stack_label(volume.spec.labels)
     swap = Swap(
         name=name,
@@ -105,6 +142,7 @@ def begin(tx: Transaction, volume: Volume, source: Backup | StreamEnd | Volume, 
         labels=volume.spec.labels,
         kept_labels=stack,
         uid=volume.uid,
+        real_path="" if location == name else location,
     )
     backup = source if isinstance(source, Backup) else None
     data = _Data(
@@ -129,9 +167,21 @@ def time_in_name(at: datetime) -> str:
     return f"{at:%Y%m%d-%H%M%S}"
 
 
-def kept_name(name: str, time: str) -> str:
-    """The name of a volume's replaced data."""
-    return f"{name[:_MAX_STEM_CHARS]}{KEPT_INFIX}{time}"
+def _kept_name(stem: str, time: str) -> str:
+    if not is_path(stem):
+        return f"{stem[:_MAX_STEM_CHARS]}{KEPT_INFIX}{time}"
+    directory, name = posixpath.split(stem)
+    name = name.encode()[:_MAX_FILE_STEM_BYTES].decode(errors="ignore")
+    return posixpath.join(directory, f"{name}{KEPT_INFIX}{time}")
+
+
+def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
+    """Returns the volume with the data that was replaced at that time, if the volume's node has one."""
+    location = volume.real_path or volume.spec.name
+    for stem in (location, kept_stem(location, is_mount_point=True)):
+        if (kept := view.volumes.get(volume_id(volume.node_id, _kept_name(stem, time)))) is not None:
+            return kept
+    return None
 
 
 def _is_rescue(op: Operation, lost: Volume) -> bool:
@@ -140,16 +190,26 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
     return op.spec.kind in (records.RESTORE, "failover")
 
 
-def node_for(view: View, volume: Volume, named: Node | None) -> Node:
-    """The volume's own node. If that is gone: the ``named`` one, or else the best one on which its tasks can run.
-    Raises FailedPrecondition."""
+def _node_for(view: View, volume: Volume, named: Node | None, reports: PathReports, size_bytes: int) -> Node:
+    """Returns the volume's own node. If that is gone: the ``named`` one, or else the best one on which its tasks
+    can run."""
     name, hostname = volume.spec.name, hostname_of(view, volume)
+
+    def refusal_of(node: Node) -> Refusal | None:
+        steps.require_upgraded(node, features.REPLACED_VOLUMES)
+        if not is_path(name):
+            return None
+        return why_not_restorable(view, node, name, reports, size_bytes=size_bytes, replaces=True)
+
     if not is_gone(view, volume.node_id):
         if named is not None and named.id != volume.node_id:
             raise FailedPrecondition(
                 f"volume {name} is replaced on {hostname}, where it is: leave the node out, and move it later"
             )
-        return _upgraded(view.nodes.find(volume.node_id))
+        own = view.nodes.find(volume.node_id)
+        if (refusal := refusal_of(own)) is not None:
+            raise refusal.error()
+        return own
     group = group_of(view, volume)
     with_others = {each.node_id for each in group.volumes if not is_gone(view, each.node_id)}
     standbys = (each.replication.any_standby_id for each in group.volumes if each.id != volume.id)
@@ -164,15 +224,17 @@ def node_for(view: View, volume: Volume, named: Node | None) -> Node:
         its_name = node.description.hostname
         return bool(capacity.obstacle(group, node.id)), its_name != hostname, load[node.id], its_name
 
-    reasons = []
+    reasons: list[str] = []
     for node in sorted(candidates, key=rank) if named is None else [named]:
         try:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
                 raise FailedPrecondition(_standby_in_the_way(view, volume))
             _require_free(view, name, node.id)
-            require_paths(view, node, [name])
             require_open(group, node)
-            return _upgraded(node)
+            if (refusal := refusal_of(node)) is None:
+                return node
+            # A node that has not answered may be able, so the obstacle of another one may not matter.
+            reasons.insert(0 if refusal.is_unknown else len(reasons), str(refusal.error()))
         except FailedPrecondition as exc:
             reasons.append(str(exc))
     reason = reasons[0] if reasons else "no other node is active and ready"
@@ -188,24 +250,20 @@ def _standby_in_the_way(view: View, volume: Volume) -> str:
     )
 
 
-def _upgraded(node: Node) -> Node:
-    steps.require_upgraded(node, features.REPLACED_VOLUMES)
-    return node
-
-
 def _require_free(view: View, name: str, node_id: str) -> None:
     if volume_id(node_id, name) in view.volumes:
         raise FailedPrecondition(f"{name_of_node(view, node_id)} has a volume {name} of its own")
 
 
-def _require_swappable(view: View, volume: Volume, other: Volume, node: Node) -> None:
+def _require_swappable(view: View, planned: Plan, other: Volume) -> None:
+    volume, node = planned.volume, planned.node
     ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
     if other.spec.name == volume.spec.name:
         raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
-    if posixpath.dirname(other.spec.name) != posixpath.dirname(volume.spec.name):
-        raise FailedPrecondition(
-            f"a path is swapped only with another one of its directory: use a backup of {ref}"
-        )
+    directory = posixpath.dirname(kept_stem(planned.location, is_mount_point=planned.is_mount_point))
+    if posixpath.dirname(other.spec.name) != directory:
+        partner = f"a path in {directory}" if directory else "another named volume"
+        raise FailedPrecondition(f"{volume.spec.name} is swapped only with {partner}: use a backup of {ref}")
     if other.node_id != node.id:
         command = f"pyswarm volume move {ref} {node.description.hostname}"
         raise FailedPrecondition(f"{ref} is on another node: run '{command}' first")
@@ -238,7 +296,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 def continued(op: Operation) -> Operation:
     """A part that is ``STAGED`` or ``CHECKED``, at its next step."""
     if op.step == STAGED:
-        return _stopping(op, steps.data_of(op, _Data))
+        return _after_stop(op, steps.data_of(op, _Data))
     return advanced(op, SWAPPING, is_committed=True)
 
 
@@ -258,26 +316,33 @@ def _order(data: _Data, action: Action[Swap, Any]) -> Order:
     return Order.of(data.node_id, action, data.swap)
 
 
-def _stopping(op: Operation, data: _Data) -> Operation:
+def _restores_after_stop(swap: Swap) -> bool:
+    return swap.is_staged and swap.exchanges_entries
+
+
+def _after_stop(op: Operation, data: _Data) -> Operation:
+    """Returns the operation at the first step for which its tasks have to stop."""
     stops = tuple(volume_id(data.node_id, name) for name in (data.swap.name, data.swap.incoming))
-    return advanced(op, STOPPING, stops=stops)
+    return advanced(op, RESTORING if _restores_after_stop(data.swap) else STOPPING, stops=stops)
 
 
 def _staged(op: Operation, data: _Data) -> Operation:
-    return advanced(op, STAGED) if op.spec.parent else _stopping(op, data)
+    return advanced(op, STAGED) if op.spec.parent else _after_stop(op, data)
 
 
 def _prepare(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
     if volume.node_id != data.node_id and (room := making_room(view, op, data.node_id, [data.swap.name])):
         return room
-    following = advanced(op, RESTORING) if data.swap.is_staged else _staged(op, data)
+    restores_now = data.swap.is_staged and not _restores_after_stop(data.swap)
+    following = advanced(op, RESTORING) if restores_now else _staged(op, data)
     return Run([_order(data, actions.PREPARE_REPLACEMENT)], lambda _tx, _results: following)
 
 
 def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wait:
     order = RestoreOrder(volume=data.swap.incoming, settings=volume.settings, labels=volume.spec.labels)
     job = restore.job(view, op, data.node_id, order, data.backup or data.sender)
-    return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: _staged(op, data))
+    following = advanced(op, STOPPING) if _restores_after_stop(data.swap) else _staged(op, data)
+    return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: following)
 
 
 def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
@@ -316,7 +381,8 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         before,
         has_data=True,
         is_missing=False,
-        mount_point="",
+        mount_point=data.swap.location if data.swap.exchanges_entries else "",
+        real_path=data.swap.location if before.real_path else "",
         replication=_without_standby(before, data, former),
         replacement=Replacement(at=tx.now, backup_id=data.backup.original_id if data.backup is not None else ""),
     )

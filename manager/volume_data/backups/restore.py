@@ -30,11 +30,8 @@ from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
-from pyswarm.manager.volume_data.operations.path_targets import (
-    making_room,
-    note_inner_copies,
-    require_paths,
-)
+from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies
+from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
 from pyswarm.proto import jobs as actions
 

@@ -28,7 +28,8 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import replicas, steps, switchover
-from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies, recorded_inside
+from pyswarm.manager.volume_data.operations.path_targets import making_room, note_inner_copies
+from pyswarm.manager.volume_data.operations.restorability import recorded_inside
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.volume_data.operations.targets import (
     name_of_node,

@@ -1,4 +1,4 @@
-"""Whether a recovery or a move may write to a path of a node, and how it makes room there. Pure.
+"""How a recovery or a move makes room at a path of a node. Pure.
 
 The directory is the user's. So an outdated copy stays where it is until its place is needed, and is only renamed.
 """
@@ -7,16 +7,11 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from pyswarm.common.compatibility import features
-from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Node, Volume
-from pyswarm.common.types.hosts import PathInfo, PathState
+from pyswarm.common.types import Volume
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import OutdatedCopy
-from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.outdated import (
@@ -24,49 +19,12 @@ from pyswarm.manager.resources.volume_records.outdated import (
     forget_copy,
     outdated_on,
 )
-from pyswarm.manager.resources.volume_records.paths import paths_on
-from pyswarm.manager.tasks.scheduler import constraints
-from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.restorability import recorded_inside
 from pyswarm.manager.volume_data.operations.steps import Order, Run
 from pyswarm.proto import jobs as actions
 
 _MAX_PATH_CHARS = 4096
-_MAX_REASON_CHARS = 400
-
-
-def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
-    """Raises FailedPrecondition if the swarm must not have the node write to the paths among ``names``."""
-    hostname, policy = node.description.hostname or node.id, policy_of(view.cluster)
-    for path in filter(is_path, names):
-        steps.require_upgraded(node, features.HOST_PATHS)
-        limits = constraints.readable(tuple(policy.nodes.get("bind", ())))
-        if "bind" not in policy.allowed or not constraints.fits(limits, node):
-            raise FailedPrecondition(
-                f"the swarm's policy allows no bind mount on {hostname}: allow that, or choose another node"
-            )
-        if inner := recorded_inside(view, node.id, path):
-            raise FailedPrecondition(
-                f"{on_host(hostname, path)} contains {inner[0].spec.name}, which has other data: "
-                "move that away, or choose another node"
-            )
-
-
-def recorded_inside(view: View, node_id: str, path: str) -> list[Volume]:
-    """The node's other records that lie in the path."""
-    return [v for name, v in sorted(paths_on(view, node_id).items()) if name != path and is_within(name, path)]
-
-
-def why_refused(view: View, node: Node, path: str, info: PathInfo, size_bytes: int) -> tuple[str, str] | None:
-    """A cause and a remedy if, by its own report, the node would refuse that much data at the path."""
-    ref = on_host(node.description.hostname, path)
-    if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
-        return f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node"
-    if info.state is PathState.DATA and not outdated_on(view, node.id, path):
-        return f"{ref} has other data", "rename it there, or add a node"
-    if size_bytes > info.free_bytes:
-        return f"{ref} has no room for {human_bytes(size_bytes)}", "free some space there, or add a node"
-    return None
 
 
 def making_room(

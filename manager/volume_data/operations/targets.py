@@ -21,7 +21,7 @@ from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.plan import Snapshot, TaskPlacement, plan_placements
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of, templated_in
-from pyswarm.manager.volume_data.operations.path_targets import require_paths
+from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 
 

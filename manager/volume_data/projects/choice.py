@@ -1,5 +1,6 @@
 """Chooses what each volume of a project gets in a restore. Pure."""
 
+from collections import Counter
 from collections.abc import Container, Iterable
 from typing import NamedTuple
 
@@ -11,9 +12,8 @@ from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreR
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import Copy
-from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.volume_data.backups import records, replacement
-from pyswarm.manager.volume_data.operations.path_targets import recorded_inside
+from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
 from pyswarm.manager.volume_data.projects import data
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 
@@ -45,8 +45,9 @@ def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_id
     sources: list[tuple[Volume, Backup | Volume]] = []
     for volume in volumes:
         name, copy = data.shown(view, volume), next(iter(chooser.copies(volume)), None)
-        kept_id = volume_id(volume.node_id, replacement.kept_name(volume.spec.name, request.replaced))
-        source = view.volumes.get(kept_id) if request.replaced else copy.backup if copy is not None else None
+        source: Backup | Volume | None = copy.backup if copy is not None else None
+        if request.replaced:
+            source = replacement.replaced_data(view, volume, request.replaced)
         if volume.id in withheld_ids:
             left_out.append(Part(volume=name, reason=OF_OTHER_STACKS))
         elif source is None:
@@ -63,6 +64,20 @@ def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_id
             else:
                 parts.append(Part(volume=name))
     return Choice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
+
+
+def plan_replacements(view: View, chosen: Choice, reports: PathReports) -> list[replacement.Plan]:
+    """Returns how each volume gets its data. Raises the error of the first one that cannot, as the others would
+    not fit without it."""
+    plans = []
+    #: By node and mount point.
+    reserved_bytes = Counter[tuple[str, str]]()
+    for volume, source in chosen.sources:
+        disk = volume.node_id, volume.mount_point
+        plans.append(replacement.plan(view, volume, source, reports, reserved_bytes=reserved_bytes[disk]))
+        if volume.mount_point:
+            reserved_bytes[disk] += room_for(source)
+    return plans
 
 
 def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[Copy]:

@@ -1,5 +1,6 @@
 """The operation that restores a project. Its parts replace one volume each, and it keeps them in step: all restore
-beside their data, the services stop, all swap, and the services start. Pure.
+beside their data, the services stop, all swap, and the services start. A mount point is restored after the stop.
+Pure.
 
 A failure before the first swap starts the services on their data. A later one leaves them stopped, as some volumes
 may have been swapped and others not.
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
@@ -43,26 +44,27 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 def begin(
     tx: Transaction,
     project: str,
-    sources: Sequence[tuple[Volume, Backup | Volume]],
+    plans: Sequence[replacement.Plan],
     replaced: str,
     *,
     stays_stopped: bool,
 ) -> Operation:
-    """The result is the time in the names of the replaced data. If the ``sources`` are such data, that time is
+    """The result is the time in the names of the replaced data. If the plans bring such data back, that time is
     ``replaced``."""
     state = _State(stays_stopped=stays_stopped)
     # This name locks the project as a volume's ID does the volume.
     spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
     failed = _failed_swaps(tx.view, project)
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
-    for volume, source in sources:
+    for planned in plans:
+        volume, source = planned.volume, planned.source
         if (earlier := next((e for e in failed if _has_got(volume, source, e, replaced)), None)) is not None:
             # A second swap would put its replaced data back, or give the restored data that name.
             text = f"{data.shown(tx.view, volume)} was swapped by an earlier attempt"
             way_back = "" if replaced else f": 'compose restore --replaced {earlier.result}' brings its data back"
             op = replace(op, warnings=(*op.warnings, text + way_back))
             continue
-        part = replacement.begin(tx, volume, source, replacement.node_for(tx.view, volume, None))
+        part = replacement.begin(tx, planned)
         tx.update(replace(part, spec=replace(part.spec, parent=op.id, labels=spec.labels)))
         part_ids.append(part.id)
     time = replaced or replacement.time_in_name(tx.now)
@@ -83,11 +85,11 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
 
 
-def _has_got(volume: Volume, source: Backup | Volume, op: Operation, replaced: str) -> bool:
+def _has_got(volume: Volume, source: Backup | StreamEnd | Volume, op: Operation, replaced: str) -> bool:
     last = volume.replacement
     if last is None or not op.created_at <= last.at <= op.updated_at:
         return False
-    if isinstance(source, Volume):
+    if not isinstance(source, Backup):
         return not last.backup_id and op.result == replaced
     return source.original_id == last.backup_id or source.started_at >= last.at
 

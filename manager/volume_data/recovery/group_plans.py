@@ -1,7 +1,7 @@
 """Decides from which copies, and on which node, the volumes of a lost node continue. Pure."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from datetime import datetime
 
@@ -10,7 +10,6 @@ from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
 from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
-from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import Obstacle, RestoreState
@@ -25,7 +24,12 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations import failover
-from pyswarm.manager.volume_data.operations.path_targets import require_paths, why_refused
+from pyswarm.manager.volume_data.operations.restorability import (
+    PathReports,
+    require_paths,
+    room_for,
+    why_not_restorable,
+)
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
 from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
@@ -40,7 +44,7 @@ Check = Callable[[Group, Node], Problem | None]
 
 class GroupPlanner:
     """Places groups on ``targets``, and remembers what it has placed. ``stray_ids`` are those of the volumes that
-    nodes have without the swarm using them. ``path_infos`` is what nodes have at recorded paths, by such ids."""
+    nodes have without the swarm using them. ``path_infos`` is what nodes have said about recorded paths."""
 
     def __init__(
         self,
@@ -50,7 +54,7 @@ class GroupPlanner:
         check: Check | None = None,
         *,
         is_consistent: bool = False,
-        path_infos: Mapping[str, PathInfo] | None = None,
+        path_infos: PathReports | None = None,
     ) -> None:
         self._path_infos = path_infos or {}
         self._stray_ids = stray_ids
@@ -280,7 +284,8 @@ class GroupPlanner:
             remedy = "make room there" if required else "make room, or add a host with 'pyswarm node add'"
             return full[0][0] if may_wait else Problem(cause=full[0][1], remedy=remedy)
         if refusals:
-            return refusals[0]
+            # A node that has not answered may be able, so the obstacle of another one may not matter.
+            return next((refusal for refusal in refusals if refusal.is_unknown), refusals[0])
         if required:
             return Problem(
                 cause=f"its group's other data is on {name_of_node(self._view, min(required))}",
@@ -333,11 +338,12 @@ class GroupPlanner:
         if self._is_taken(node, volume):
             ref = on_host(node.description.hostname, path)
             return Problem(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
-        if (info := self._path_infos.get(volume_id(node.id, path))) is None:
+        newest = next((copy.backup for copy in self.copies(volume) if copy.backup), None)
+        size_bytes = room_for(newest, has_other_places=True)
+        refusal = why_not_restorable(self._view, node, path, self._path_infos, size_bytes=size_bytes)
+        if refusal is None:
             return None
-        size_bytes = next((copy.backup.snapshot.size_bytes for copy in self.copies(volume) if copy.backup), 0)
-        refused = why_refused(self._view, node, path, info, size_bytes)
-        return None if refused is None else Problem(cause=refused[0], remedy=refused[1])
+        return Problem(cause=refusal.cause, remedy=refusal.remedy, is_unknown=refusal.is_unknown)
 
     def _is_taken(self, node: Node, volume: Volume) -> bool:
         if any(other.spec.name == volume.spec.name for other in self._placed.get(node.id, ())):

@@ -50,7 +50,8 @@ class Facts(NamedTuple):
     stored_images: frozenset[str] = frozenset()
     #: The ids of the volumes that nodes have, but not for the swarm.
     stray_ids: frozenset[str] = frozenset()
-    #: What nodes have at the paths that are recorded anywhere, by the id that a record would have there.
+    #: What nodes have at the paths that are recorded anywhere, by the id that a record would have there. A node
+    #: that is not mentioned here has not answered, and takes no path.
     path_infos: Mapping[str, PathInfo] = {}
 
 

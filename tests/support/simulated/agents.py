@@ -1,6 +1,7 @@
 """The agents of simulated hosts: they run the leader's tasks, and answer its queries."""
 
 import asyncio
+import math
 import random
 from collections.abc import Callable
 from typing import Any, Protocol
@@ -20,7 +21,7 @@ from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.loop import StoreLoop
 from pyswarm.manager.nodes.queries import QueryBroker
-from pyswarm.manager.nodes.queries.broker import NodeUnreachable
+from pyswarm.manager.nodes.queries.broker import QUERY_TIMEOUT_S, NodeUnreachable
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport, StatusWriter
 from pyswarm.proto import queries
 from support.simulated.host import Container, Directory, Host
@@ -61,11 +62,18 @@ class Network(QueryBroker):
             raise NodeUnreachable("the node is down")
         return host
 
-    async def ask(self, node_id: str, query: Any, request: Any, *_limits: float, **_named: float) -> Any:
+    async def ask(
+        self, node_id: str, query: Any, request: Any, extra_s: float = 0.0, at_most_s: float = math.inf
+    ) -> Any:
         self.reach(node_id)
         if query is queries.FOREIGN_USE:
             # The leader asks this at intervals. Drawing its delays would change what every seed stands for.
             return self._answer(self.reach(node_id), query, request)
+        if query is queries.INSPECT_PATHS and (inspection_s := self.reach(node_id).inspection_s):
+            timeout_s = min(QUERY_TIMEOUT_S + extra_s, at_most_s)
+            await self._clock.sleep(min(inspection_s, timeout_s))
+            if inspection_s > timeout_s:
+                raise NodeUnreachable("the node does not answer")
         limit_s = 0.5 if query is queries.RUN_JOB else 0.01
         await self._clock.sleep(self._rng.uniform(0, limit_s))
         answer = self._answer(self.reach(node_id), query, request)
@@ -236,9 +244,9 @@ def _refusal(host: Host, task: Task) -> str:
         _with_image_volume(task)
     except PyswarmError as exc:
         return str(exc)
-    lost = (volume.name for volume in task.volumes if volume.has_data and volume.name not in host.volumes)
+    lost = (volume.name for volume in task.volumes if volume.has_data and not host.has(volume.name))
     foreign = (v.name for v in task.volumes if v.is_labelled and host.volumes.get(v.name, Directory()).is_foreign)
-    unmounted = (volume.name for volume in task.volumes if volume.mount_point not in ("", host.mount_point))
+    unmounted = (v.name for v in task.volumes if v.mount_point not in ("", host.mount_point_of(v.name)))
     return next((f"volume {name} is missing" for name in (*lost, *foreign, *unmounted)), "")
 
 

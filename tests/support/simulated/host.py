@@ -5,12 +5,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from pyswarm.common.docker.host_paths import why_left_out
 from pyswarm.common.docker.image_volumes import added_volumes
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import is_within
-from pyswarm.common.errors import NotFound, VolumeInUse
+from pyswarm.common.errors import FailedPrecondition, NotFound, VolumeInUse
 from pyswarm.common.types import Task, VolumeInfo, VolumeQuery
 from pyswarm.common.types.hosts import PathInfo, PathState
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.common.volumes.names import is_path
@@ -112,6 +114,13 @@ class Host:
     proofs: list[Any] = field(default_factory=list)
     #: Where all its paths are.
     mount_point: str = "/srv"
+    #: Where the paths that are symbolic links lead. ``volumes`` has their data under the name of the link.
+    links: dict[str, str] = field(default_factory=dict)
+    #: The directories that are the mount points of disks.
+    disks: set[str] = field(default_factory=set)
+    free_bytes: int = 2**40
+    #: How long it takes to answer a query about its paths.
+    inspection_s: float = 0.0
 
     def copies(self) -> Iterator[Data]:
         """All data on its disk that a user can get to."""
@@ -123,10 +132,14 @@ class Host:
         """By the IDs of their snapshots."""
         return {snapshot_id: data for each in self.repositories.values() for snapshot_id, data in each.items()}
 
+    def has(self, name: str) -> bool:
+        """An empty disk has a directory, too."""
+        return name in self.volumes or self.is_mount_point(name)
+
     def directory(self, name: str) -> Directory:
-        if name not in self.volumes:
+        if not self.has(name):
             raise NotFound(f"get {name}: no such volume")
-        return self.volumes[name]
+        return self.volumes.setdefault(name, Directory())
 
     def users(self, name: str) -> list[Container]:
         return [container for container in self.containers.values() if name in container.volumes.values()]
@@ -158,16 +171,41 @@ class Host:
         ]
 
     def path_state(self, path: str) -> PathState:
-        below = [each for name, each in self.volumes.items() if is_within(name, path)]
+        kept = f"{path}/{KEPT_DIRECTORY}"
+        below = [d for name, d in self.volumes.items() if is_within(name, path) and not is_within(name, kept)]
         if not below:
-            return PathState.MISSING
+            return PathState.EMPTY if self.is_mount_point(path) else PathState.MISSING
         is_empty = len(below) == 1 and path in self.volumes and not below[0].data
         return PathState.EMPTY if is_empty else PathState.DATA
 
+    def real_path(self, path: str) -> str:
+        return self.links.get(path, path)
+
+    def is_mount_point(self, path: str) -> bool:
+        return self.real_path(path) in self.disks
+
+    def mount_point_of(self, path: str) -> str:
+        return next((disk for disk in self.disks if is_within(self.real_path(path), disk)), self.mount_point)
+
+    def require_no_link(self, path: str) -> None:
+        if path in self.links:
+            raise FailedPrecondition(f"{path} cannot be written, as it is a symbolic link")
+
     def inspect_paths(self, paths: list[str]) -> list[PathInfo]:
-        return [
-            PathInfo(state=self.path_state(path), mount_point=self.mount_point, free_bytes=2**40) for path in paths
-        ]
+        return [self._inspect_path(path) for path in paths]
+
+    def _inspect_path(self, path: str) -> PathInfo:
+        real_path = self.real_path(path)
+        left_out = f"leads to {real_path}, which {why}" if (why := why_left_out(real_path)) else ""
+        return PathInfo(
+            state=self.path_state(path),
+            mount_point=self.mount_point_of(path),
+            free_bytes=self.free_bytes,
+            left_out=left_out,
+            refusal=left_out or ("is a symbolic link" if path in self.links else ""),
+            real_path=real_path,
+            real_path_refusal=left_out,
+        )
 
     def foreign_use(self, names: list[str]) -> dict[str, ForeignUse]:
         return {name: self.volumes[name].foreign_use for name in names if name in self.volumes}

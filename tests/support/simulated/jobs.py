@@ -33,9 +33,10 @@ from pyswarm.common.types.backup import (
     Survey,
 )
 from pyswarm.common.types.conversion import VolumeConversion
+from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.move import MovedVolume, MoveRound
 from pyswarm.common.types.operation import JobOrder
-from pyswarm.common.types.replacement import FormerData, Swap
+from pyswarm.common.types.replacement import STAGING_SUFFIX, FormerData, Swap, kept_stem
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volumes.epochs import restored_replica
 from pyswarm.common.volumes.names import is_path
@@ -84,6 +85,7 @@ class Job:
             raise VolumeInUse(f"a container uses volume {name}")
 
     def _require_absent(self, name: str) -> None:
+        self._host.require_no_link(name)
         if name in self._volumes and (self._volumes[name].data or not is_path(name)):
             raise AlreadyExists(f"a volume {name} exists already")
 
@@ -253,8 +255,9 @@ class Job:
     def _set_aside(self, name: str) -> str:
         if containers := self._volumes[name].foreign_use.containers:
             raise VolumeInUse(f"container {containers[0]} uses the outdated copy of volume {name}: remove it")
+        self._host.require_no_link(name)
         self._host.remove_containers(name)
-        new_name = self._free_name(f"{name}-unsent")
+        new_name = self._free_name(f"{kept_stem(name, is_mount_point=self._host.is_mount_point(name))}-unsent")
         self._volumes[new_name] = self._volumes.pop(name)
         self._volumes[new_name].uid = ""
         return new_name
@@ -281,7 +284,7 @@ class Job:
         size_bytes = self._volumes.get(order.volume, Directory()).used_bytes
         self._snapshots(order)[snapshot_id] = data
         self._host.unreported.setdefault(self._order.key, set()).add(snapshot_id)
-        return BackupResult(snapshot=Snapshot(id=snapshot_id, size_bytes=size_bytes))
+        return BackupResult(snapshot=Snapshot(id=snapshot_id, size_bytes=size_bytes, disk_bytes=size_bytes))
 
     def _unchanged(self, order: BackupSetOrder) -> tuple[str, ...]:
         surveys = self.backup_survey(list(order.fingerprints))
@@ -340,6 +343,10 @@ class Job:
         self._require_absent(order.volume)
         if data is None:
             raise FailedPrecondition("the snapshot is missing")
+        for name in self._volumes:
+            if self._host.is_mount_point(name) and self._host.real_path(name) + STAGING_SUFFIX == order.volume:
+                # Its tasks would see the new data, and could change it.
+                self._require_stopped(name)
         labels = {**order.labels, RESTORE_LABEL: self._order.key}
         self._volumes[order.volume] = Directory(data, labels, order.settings.size_bytes)
 
@@ -350,13 +357,22 @@ class Job:
 
     # --- restore --replace ---
 
+    def _require_swappable_path(self, order: Swap) -> None:
+        if self._host.real_path(order.name) != order.location:
+            raise FailedPrecondition(f"{order.name} does not lead to {order.location}")
+        has_data = self._host.path_state(order.name) is PathState.DATA
+        if has_data and order.exchanges_entries != self._host.is_mount_point(order.name):
+            raise FailedPrecondition(f"{order.name} cannot keep its data as {order.kept}")
+
     def replacement_prepare(self, order: Swap) -> None:
+        self._require_swappable_path(order)
         for name in (order.name, order.incoming):
             if name in self._volumes and bool(self._volumes[name].size_bytes) != order.is_sized:
                 raise FailedPrecondition(f"another kind of volume has the name {name}: remove it first")
         self.replacement_discard(order)
 
     def replacement_check(self, order: Swap) -> int:
+        self._require_swappable_path(order)
         self._require_stopped(order.name)
         return self._host.directory(order.incoming).inode
 

@@ -17,6 +17,7 @@ from pyswarm.manager.volume_data.standby import rounds
 from support.simulated.admin import Admin, problems_in
 from support.simulated.agents import DOWN_AFTER_S, IMAGE_WITH_VOLUME
 from support.simulated.host import Data, Directory, Host
+from support.simulated.layouts import Layouts
 from support.simulated.model import Model, includes
 from support.simulated.world import PROJECT, World, simulated_swarm
 
@@ -114,6 +115,29 @@ PATH_CHAINS = (
     *CHAINS[:3],
     *OUTAGE_CHAINS,
 )
+#: With paths behind links and on disks of their own, and hosts that answer late. Plans are compared with commands.
+LAYOUT_WEIGHTS = {
+    **{step: weight / 6 for step, weight in WEIGHTS.items() if step != "restore_swarm"},
+    **dict.fromkeys(("plan_and_roll_back", "plan_and_fail_over", "ask_status_and_replace"), 2.5),
+    **dict.fromkeys(("update", "pass_time", "lose_host", "bring_back", "move"), 1.5),
+    **dict.fromkeys(("change_link", "accept_link", "answer_late", "answer_in_time"), 1),
+}
+LAYOUT_CHAINS = (
+    ("update", "pass_time", "plan_and_roll_back", "ask_status_and_replace"),
+    ("update", "change_link", "plan_and_roll_back", "ask_status_and_replace", "accept_link", "plan_and_roll_back"),
+    (
+        "back_up",
+        "lose_host",
+        "answer_late",
+        "answer_late",
+        "plan_and_fail_over",
+        "answer_in_time",
+        "plan_and_fail_over",
+    ),
+    ("back_up", "lose_host", "plan_and_fail_over", "bring_back") * 3,
+    ("update", "answer_late", "plan_and_roll_back", "answer_in_time", "lose_host", "plan_and_roll_back"),
+    ("move", "move", "move", "back_up", "ask_status_and_replace"),
+)
 
 
 class _Impossible(Exception):
@@ -124,7 +148,14 @@ class Walk:
     """Has a method for each step. ``log`` is what has happened."""
 
     def __init__(
-        self, world: World, model: Model, seed: int, db_volumes: int = 1, *, draws_paths: bool = False
+        self,
+        world: World,
+        model: Model,
+        seed: int,
+        db_volumes: int = 1,
+        *,
+        draws_paths: bool = False,
+        draws_layouts: bool = False,
     ) -> None:
         self.world, self.model = world, model
         self.log: list[str] = []
@@ -134,6 +165,9 @@ class Walk:
         self._sources = {name: name for name in _VOLUMES}
         if draws_paths:
             self._sources |= {name: f"/srv/{name}" for name in rng.sample(_VOLUMES, rng.choice([1, 2, 2]))}
+        self.layouts = Layouts(world, model, self.admin, self.log)
+        if draws_layouts:
+            self.layouts.draw(rng, list(filter(is_path, self._sources.values())))
         self._labels = {name: rng.choice([{}, _PLAIN, _SIZED, _WITH_STANDBY, _WITH_STANDBY]) for name in _VOLUMES}
         self._services = {
             "db": {"image": "db", "volumes": self._mounts(db_volumes)},
@@ -471,7 +505,37 @@ class Walk:
     def _delete(self, host: Host, name: str) -> None:
         host.remove_containers(name)
         del host.volumes[name]
+        host.disks.discard(host.real_path(name))
         self.log.append(f"{host.name}/{name} is deleted behind the swarm's back")
+
+    # --- links, disks and late answers ---
+
+    def change_link(self) -> None:
+        host = self._host_with_data()
+        path = self._choose([name for name in host.volumes if is_path(name) and name in self.model.keys])
+        self.layouts.change_link(host, path, self._rng.randrange(1000))
+
+    def accept_link(self) -> None:
+        self.layouts.accept_links()
+
+    def answer_late(self) -> None:
+        self.layouts.delay(self._choose(self._workers(is_up=True)), self._rng.choice([3, 60, 60]))
+
+    def answer_in_time(self) -> None:
+        self.layouts.end_delays()
+
+    def plan_and_roll_back(self) -> None:
+        history = history_of(self.world.store.view, PROJECT)
+        self.layouts.plan_and_roll_back(self._choose([each for each in history if each.backups]))
+
+    def plan_and_fail_over(self) -> None:
+        lost = [host for host in self.world.hosts if not host.is_up and self.world.is_member(host)]
+        self.layouts.plan_and_fail_over(self._choose(lost))
+
+    def ask_status_and_replace(self) -> None:
+        volume = self._choose([volume for volume in self.admin.volumes() if is_path(volume.spec.name)])
+        backups = [backup for backup in self.admin.backups() if backup.spec.name == volume.spec.name]
+        self.layouts.ask_status_and_replace(self._choose(backups), volume)
 
     # --- managers ---
 
@@ -509,6 +573,7 @@ class Walk:
 
     def repair(self) -> None:
         """With the hosts that are left, the commands that messages suggest get all tasks running."""
+        self.layouts.end_delays()
         self.world.wait(DOWN_AFTER_S + 1)
         for host in self._workers(is_up=False):
             self._bring_back(host)
@@ -519,6 +584,7 @@ class Walk:
             self.admin.run("node", "update", "--availability", "active", node_id)
         self.world.add_host()
         self._pass(_REPAIR_S)
+        self.layouts.remove_unused_links()
         self.unpin()
         for _ in range(_MAX_REPAIRS):
             self._pass(_REPAIR_S)
@@ -542,9 +608,11 @@ def draw(
 
 
 @contextmanager
-def walking(folder: Path, seed: int, db_volumes: int = 1, *, draws_paths: bool = False) -> Iterator[Walk]:
+def walking(
+    folder: Path, seed: int, db_volumes: int = 1, *, draws_paths: bool = False, draws_layouts: bool = False
+) -> Iterator[Walk]:
     """A swarm on which a project is up."""
     model = Model()
     with simulated_swarm(folder, seed, model) as world:
         model.hosts = world.hosts
-        yield Walk(world, model, seed, db_volumes, draws_paths=draws_paths)
+        yield Walk(world, model, seed, db_volumes, draws_paths=draws_paths, draws_layouts=draws_layouts)

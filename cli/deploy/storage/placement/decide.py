@@ -50,7 +50,8 @@ from pyswarm.cli.deploy.storage.placement.pins import (
 from pyswarm.cli.deploy.storage.placement.port_hosts import old_manager_notices, port_hosts
 from pyswarm.cli.deploy.storage.placement.required_host import required_host
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
+from pyswarm.common.docker.recorded_paths import MAX_PATHS, PathUse, encode_paths
+from pyswarm.common.text import abridged
 from pyswarm.common.volumes.names import on_host
 
 
@@ -193,6 +194,11 @@ def _add_records(facts: Facts, decision: Decision, records: PathRecords, require
             claimed_paths.update(uses)
     if not labels or records.host.error:
         return
+    if len(claimed_paths) > MAX_PATHS:
+        raise CliError(
+            f"{abridged(facts.wanted_keys(records.group))}: {len(claimed_paths)} paths of one host would be "
+            f"recorded, and the limit is {MAX_PATHS}: mount a directory that contains several of them"
+        )
     new_paths = [path for path in records.new_paths() if path in claimed_paths]
     recorded_on = facts.hosts_with_records(records.group).values()
     adopts = required is not None and any(required not in hosts for hosts in recorded_on)

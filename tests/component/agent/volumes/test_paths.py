@@ -1,18 +1,22 @@
 """What a node checks before it reads, fills or renames a path, whatever the leader orders."""
 
 import os
+import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from support.path_host import PathHost
 
 from pyswarm.agent.engine import MountUser
 from pyswarm.agent.volumes.backups import sources
+from pyswarm.agent.volumes.paths import host as paths_host
+from pyswarm.agent.volumes.paths import inspection
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition, VolumeInUse
 from pyswarm.common.types.backup import BackupSetOrder
-from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.hosts import NO_ANSWER, PathState
 from pyswarm.common.types.move import MovedVolume
 from pyswarm.common.types.replacement import STAGING_SUFFIX, Swap
 from pyswarm.common.types.replication import ReplicaOrder
@@ -196,12 +200,87 @@ async def test_outdated_copies_are_renamed_and_never_overwritten(host: PathHost)
     assert await host.do(actions.SET_ASIDE_BY_NAME, order) == ""
 
 
-@pytest.mark.parametrize("mounted", ["app", "app/disk"])
-async def test_a_mount_point_is_never_renamed(host: PathHost, mounted: str) -> None:
+async def test_a_path_that_contains_a_mount_point_is_never_renamed(host: PathHost) -> None:
     name = str(filled(host.srv / "app"))
-    host.set_mounts((host.srv / mounted, "ext4", "/dev/sdb"))
+    host.set_mounts((host.srv / "app" / "disk", "ext4", "/dev/sdb"))
     assert "mount point" in (await host.run(actions.SET_ASIDE_BY_NAME, ReplicaOrder(name=name))).error
     assert "mount point" in (await host.run(actions.PREPARE_REPLACEMENT, Swap(name=name, kept=f"{name}-x"))).error
+
+
+async def test_a_leader_of_release_0_5_cannot_have_a_mount_point_renamed(host: PathHost) -> None:
+    name = str(filled(host.srv / "app"))
+    host.set_mounts((host.srv / "app", "ext4", "/dev/sdb"))
+    refused = await host.run(actions.PREPARE_REPLACEMENT, Swap(name=name, kept=f"{name}-x"))
+    assert "upgrade all managers" in refused.error
+
+
+async def linked_swap(host: PathHost) -> Swap:
+    real = str(filled(host.srv / "disk" / "app"))
+    (host.srv / "link").symlink_to("disk")
+    name = str(host.srv / "link" / "app")
+    swap = Swap(name=name, incoming=real + STAGING_SUFFIX, kept=f"{real}-replaced", real_path=real)
+    await host.do(actions.PREPARE_REPLACEMENT, swap)
+    await host.paths.begin(real, {}, replaces=True)
+    with host.paths.staged(real) as directory:
+        filled(directory, "new")
+        (directory / "system").symlink_to(filled(host.root / "etc"))
+    return swap
+
+
+async def test_a_path_is_replaced_where_its_recorded_link_leads(host: PathHost) -> None:
+    swap = await linked_swap(host)
+    info = await host.info(Path(swap.name))
+    assert (info.real_path, info.real_path_refusal) == (swap.real_path, "")
+    assert "below the symbolic link" in info.refusal
+    for source in (swap.name, swap.real_path):
+        host.engine.bound = [MountUser(container_id="c", container_name="web", source=source)]
+        assert "container web uses" in (await host.run(actions.SWAP_REPLACEMENT, swap)).error
+    host.engine.bound = []
+    assert [await host.do(actions.SWAP_REPLACEMENT, swap) for _ in range(2)] == ["intact"] * 2
+    assert [Path(path, "rows").read_text() for path in (swap.name, swap.kept)] == ["new", "old"]
+    with pytest.raises(FailedPrecondition, match="a link in restored data leads"):
+        await host.paths.require_no_received_link(f"{swap.name}/system", is_recorded=False)
+
+
+async def test_nothing_is_replaced_once_a_link_has_changed(host: PathHost) -> None:
+    swap = await linked_swap(host)
+    filled(host.srv / "other" / "app", "other")
+    (host.srv / "link").unlink()
+    (host.srv / "link").symlink_to("other")
+    assert "no longer leads to" in (await host.run(actions.SWAP_REPLACEMENT, swap)).error
+    await host.do(actions.DISCARD_REPLACEMENT, swap)
+    assert [tree(host.srv / name) for name in ("disk", "other")] == [
+        {"app": "", "app/rows": "old"},
+        {"app": "", "app/rows": "other"},
+    ]
+
+
+async def test_the_mount_table_is_read_once_for_all_paths(host: PathHost) -> None:
+    with mock.patch.object(inspection, "read_mounts", wraps=inspection.read_mounts) as read_mounts:
+        infos = await host.paths.inspect([str(host.srv / f"app{number}") for number in range(150)])
+    assert ({info.state for info in infos}, len(infos), read_mounts.call_count) == ({PathState.MISSING}, 150, 1)
+
+
+async def test_a_path_that_hangs_holds_up_no_other_and_takes_one_thread(
+    host: PathHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hanging, released, calls = str(host.srv / "nas"), threading.Event(), []
+
+    def probe(path: str) -> inspection.Probe:
+        if path == hanging:
+            calls.append(path)
+            released.wait()
+        return inspection.probe(path)
+
+    monkeypatch.setattr(paths_host, "probe", probe)
+    monkeypatch.setattr(paths_host, "_QUERY_TIMEOUT_S", 0.5)
+    try:
+        for _ in range(2):
+            infos = await host.paths.inspect([hanging, str(host.srv / "app")])
+            assert [info.refusal for info in infos] == [NO_ANSWER, ""]
+        assert calls == [hanging]
+    finally:
+        released.set()
 
 
 async def test_a_task_does_not_start_without_the_data_of_its_path(host: PathHost) -> None:

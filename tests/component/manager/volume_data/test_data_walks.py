@@ -10,6 +10,8 @@ import pytest
 from support.simulated.admin import Admin
 from support.simulated.model import Model
 from support.simulated.walk import (
+    LAYOUT_CHAINS,
+    LAYOUT_WEIGHTS,
     OUTAGE_CHAINS,
     OUTAGE_WEIGHTS,
     PATH_CHAINS,
@@ -85,6 +87,15 @@ def test_no_data_is_lost_in_paths(tmp_path: Path, seed: int) -> None:
 def test_no_data_is_lost_in_rollbacks(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=1 + seed % 2) as walk:
         for step in draw(seed, OUTAGE_STEPS, ROLLBACK_WEIGHTS, ROLLBACK_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(6), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(6, 72))]
+)
+def test_plans_and_commands_agree_with_links_disks_and_late_answers(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=2, draws_paths=True, draws_layouts=True) as walk:
+        for step in draw(seed, OUTAGE_STEPS, LAYOUT_WEIGHTS, LAYOUT_CHAINS):
             walk.take(*step)
 
 

@@ -2,82 +2,20 @@
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from support.simulated.host import Container, Data, Directory, Host
-from support.simulated.world import World, simulated_swarm
+from support.simulated.host import Data, Directory, Host
+from support.simulated.path_user import DATA, User
+from support.simulated.world import simulated_swarm
 
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, encode_paths
-from pyswarm.common.types import NodeDescription, Volume
+from pyswarm.common.types import NodeDescription
 from pyswarm.common.types.hosts import PathState
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.control.volumes.paths import without_outdated
-
-DATA = "/srv/app/data"
-
-
-class User:
-    """Notes the data on which tasks start in ``DATA``."""
-
-    world: World
-
-    def __init__(self) -> None:
-        self.started_on: list[Data] = []
-
-    def started(self, host: Host, container: Container) -> None:
-        if DATA in container.volumes:
-            self.started_on.append(host.volumes[DATA].data)
-
-    def stopping(self, host: Host, container: Container) -> None: ...
-    def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
-
-    def run(self, command: str, *, is_ok: bool = True) -> str:
-        outcome = self.world.pyswarm(*command.split())
-        assert outcome.is_ok is is_ok, outcome.output
-        self.world.wait(5)
-        return outcome.output
-
-    def up(self, project: str = "app", labels: dict[str, str] | None = None, **mounts: list[str]) -> str:
-        services: dict[str, Any] = {
-            name: {"image": "db", "pull_policy": "never", "volumes": own, "labels": labels or {}}
-            for name, own in (mounts or {"db": [f"{DATA}:/data"]}).items()
-        }
-        self.world.write_project(services, {})
-        return self.run(f"compose -p {project} up -d")
-
-    def home(self, path: str = DATA) -> Host:
-        (host,) = (h for h in self.world.hosts if h.is_up and any(each.is_running for each in h.users(path)))
-        return host
-
-    def write(self, *data: int) -> Host:
-        self.home().volumes[DATA].data = data
-        return self.home()
-
-    def back_up(self) -> str:
-        self.run(f"volume backup {DATA}")
-        return self.run("backup ls -q").split()[0]
-
-    def lose(self, host: Host) -> None:
-        self.world.run(self.world.lose(host))
-        self.world.wait(15)
-
-    def bring_back(self, host: Host) -> None:
-        self.world.bring_back(host)
-        self.world.wait(70)
-
-    def others(self, host: Host) -> list[Host]:
-        return [each for each in self.world.hosts[1:] if each is not host]
-
-    @property
-    def records(self) -> dict[str, Volume]:
-        return {volume.spec.name: volume for volume in self.world.store.view.volumes.values()}
-
-    def users_of(self, path: str) -> set[str]:
-        return {claim.service_name for claim in self.records[path].claims}
 
 
 @pytest.fixture

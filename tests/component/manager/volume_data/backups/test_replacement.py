@@ -68,7 +68,8 @@ class World:
 
     async def begin(self, held: str = "") -> Operation:
         self.held, node = held, self.store.view.nodes.find(self.before.node_id)
-        op = await self.store.update(lambda tx: replacement.begin(tx, self.volume, BACKUP, node))
+        planned = replacement.Plan(self.volume, BACKUP, node, self.volume.spec.name)
+        op = await self.store.update(lambda tx: replacement.begin(tx, planned))
         await eventually(lambda: not held or held in self.done, f"{held} runs")
         return self.store.view.operations.find(op.id)
 
@@ -131,7 +132,9 @@ async def test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept(world: Wo
 
 async def test_the_former_node_of_a_volume_that_is_replaced_elsewhere_has_an_outdated_copy(world: World) -> None:
     other = world.store.view.nodes.find(world.before.replication.standby_node_id)
-    op = await world.store.update(lambda tx: replacement.begin(tx, world.volume, BACKUP, other))
+    op = await world.store.update(
+        lambda tx: replacement.begin(tx, replacement.Plan(world.volume, BACKUP, other, "data"))
+    )
     assert (await world.swarm.ended(op)).state is OperationState.COMPLETED
     moved = world.store.view.volumes.find(volume_id(other.id, "data"))
     assert [(copy.node_id, copy.epoch) for copy in moved.outdated] == [(world.before.node_id, 3)]

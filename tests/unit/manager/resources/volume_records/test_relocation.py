@@ -61,7 +61,7 @@ def values_set(volume: Volume) -> dict[str, object]:
 
 
 def test_a_new_field_has_to_be_listed_here() -> None:
-    assert set(Volume.__struct_fields__) == {*IDENTITY, *OF_THE_NODE, *OF_THE_FILES, *OF_THE_VOLUME}
+    assert set(Volume.__struct_fields__) == {"real_path", *IDENTITY, *OF_THE_NODE, *OF_THE_FILES, *OF_THE_VOLUME}
 
 
 def test_a_move_or_failover_takes_all_but_what_concerns_the_former_node() -> None:
@@ -82,3 +82,19 @@ async def test_a_host_that_rejoins_keeps_what_is_known_of_the_files_and_adopted_
     (moved,) = store.view.volumes.values()
     expected = OF_THE_FILES if is_same_data else {"replacement": Replacement(at=moved.updated_at)}
     assert (moved.node_id, moved.claims, values_set(moved)) == ("n2", (CLAIM,), OF_THE_VOLUME | expected)
+
+
+@pytest.mark.parametrize(("is_same_data", "real_path"), [(True, "/mnt/data"), (False, "")])
+async def test_only_a_host_that_rejoins_keeps_the_target_of_a_link(is_same_data: bool, real_path: str) -> None:
+    path = Volume(
+        id=volume_id("n1", "/srv/data"),
+        spec=VolumeSpec(name="/srv/data"),
+        node_id="n1",
+        uid="u",
+        real_path="/mnt/data",
+    )
+    assert relocated(path, "n2").real_path == "/srv/data"
+    store, _ = local_store(VirtualClock())
+    await add(store, Node(id="n2"), msgspec.structs.replace(path, removed_node=RemovedNode()))
+    await store.update(lambda tx: move_claims(tx, tx.view.volumes.find(path.id), "n2", is_same_data=is_same_data))
+    assert [volume.real_path for volume in store.view.volumes.values()] == [real_path]

@@ -1,0 +1,142 @@
+"""Gives a mount point other entries, as the directory itself cannot be renamed. All calls block.
+
+The work happens in ``EXCHANGE_DIRECTORY``, inside the mount point:
+
+1. The present entries move into its directory ``old-NAME``.
+2. The directory with the new data becomes its directory ``new``. This rename decides the exchange.
+3. ``old-NAME`` becomes ``NAME`` in ``KEPT_DIRECTORY``.
+4. The entries of ``new`` move into the mount point, which gets the owner, mode and ACLs of ``new``.
+5. ``new`` and ``EXCHANGE_DIRECTORY`` are removed, and both are empty by then.
+
+So these directories say how far an interrupted exchange has come, and ``settle`` needs nothing else: it undoes one
+that was not decided, and completes any other. No step deletes or overwrites a file. As in ``staging.py``, no link
+is followed.
+"""
+
+import os
+import stat
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from pyswarm.agent.volumes.paths.names import EXCHANGE_DIRECTORY, LOST_AND_FOUND, is_data
+from pyswarm.agent.volumes.paths.staging import opened, opened_in
+from pyswarm.common.errors import AlreadyExists, FailedPrecondition
+from pyswarm.common.system.attributes import copy_attributes, remove_acls
+from pyswarm.common.system.durable import rename_durably, sync_folder
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
+
+_NEW, _OLD_PREFIX = "new", "old-"
+
+
+class Exchange:
+    """The exchange of one mount point's entries. No container may use the mount point meanwhile."""
+
+    def __init__(self, mount_point: str) -> None:
+        self._path = Path(mount_point)
+
+    def run(self, source: Path | None, kept_name: str) -> None:
+        """Gives the mount point the entries of ``source``, a directory of its file system, or else none. The
+        present entries are kept under ``kept_name``, which ``source`` may have had. Call ``settle`` first."""
+        with opened(self._path) as top:
+            outgoing = self._outgoing(top, source, kept_name)
+            (top / EXCHANGE_DIRECTORY).mkdir(mode=0o700)
+            with opened_in(top, EXCHANGE_DIRECTORY) as work:
+                (work / f"{_OLD_PREFIX}{kept_name}").mkdir()
+                with opened_in(work, f"{_OLD_PREFIX}{kept_name}") as old:
+                    copy_attributes(top, old)
+                    self._move(outgoing, top, old)
+                if source is None:
+                    self._keep_old(top, work)
+                else:
+                    rename_durably(source, work / _NEW)
+        self.settle()
+
+    def settle(self) -> None:
+        """Undoes or completes an exchange that has begun. Does nothing if there is none."""
+        with opened(self._path) as top:
+            if not os.path.lexists(top / EXCHANGE_DIRECTORY):
+                return
+            with opened_in(top, EXCHANGE_DIRECTORY) as work:
+                if work.stat().st_uid != os.geteuid():
+                    raise FailedPrecondition(
+                        f"{self._path / EXCHANGE_DIRECTORY} does not belong to root: if a restore was "
+                        "interrupted, give it back to root, and otherwise rename it"
+                    )
+                if os.path.lexists(work / _NEW):
+                    self._keep_old(top, work)
+                    self._install_new(top, work)
+                else:
+                    self._put_back_old(top, work)
+            (top / EXCHANGE_DIRECTORY).rmdir()
+            sync_folder(top)
+
+    def _outgoing(self, top: Path, source: Path | None, kept_name: str) -> list[str]:
+        """Returns the entries that are to be kept. Raises an error for what would block a decided exchange."""
+        kept = top / KEPT_DIRECTORY / kept_name
+        if os.path.lexists(kept) and not (source is not None and os.path.samestat(kept.lstat(), source.lstat())):
+            raise AlreadyExists(f"{self._path / KEPT_DIRECTORY / kept_name} exists already: move it away")
+        if source is not None and not stat.S_ISDIR(source.lstat().st_mode):
+            raise FailedPrecondition(f"{self._path} is a mount point, but the new data is not a directory")
+        incoming = set(os.listdir(source)) if source is not None else set()
+        outgoing, reserved = [], {KEPT_DIRECTORY, EXCHANGE_DIRECTORY}
+        with os.scandir(top) as entries:
+            for entry in entries:
+                if is_data(entry) or (entry.name == LOST_AND_FOUND and entry.name in incoming):
+                    outgoing.append(entry.name)
+                else:
+                    reserved.add(entry.name)
+        if taken := sorted(incoming & reserved):
+            raise FailedPrecondition(
+                f"the new data for {self._path} contains {taken[0]}, which pyswarm needs there: "
+                "restore it to another path"
+            )
+        return outgoing
+
+    def _keep_old(self, top: Path, work: Path) -> None:
+        for name in _old_directories(work):
+            with opened_in(work, name) as old, os.scandir(old) as entries:
+                has_data = any(map(is_data, entries))
+                if not has_data:
+                    with suppress(FileNotFoundError):
+                        (old / LOST_AND_FOUND).rmdir()
+            if not has_data:
+                (work / name).rmdir()
+                continue
+            with suppress(FileExistsError):
+                (top / KEPT_DIRECTORY).mkdir(mode=0o700)
+            with opened_in(top, KEPT_DIRECTORY) as kept:
+                # Programs that walk their data directory fail at an entry which they cannot read.
+                status = top.stat()
+                os.chown(kept, status.st_uid, status.st_gid)
+                remove_acls(kept)
+                rename_durably(work / name, kept / name.removeprefix(_OLD_PREFIX))
+
+    def _install_new(self, top: Path, work: Path) -> None:
+        with opened_in(work, _NEW) as new:
+            self._move(os.listdir(new), new, top)
+            copy_attributes(new, top)
+            sync_folder(top)
+        (work / _NEW).rmdir()
+
+    def _put_back_old(self, top: Path, work: Path) -> None:
+        for name in _old_directories(work):
+            with opened_in(work, name) as old:
+                self._move(os.listdir(old), old, top)
+            (work / name).rmdir()
+
+    def _move(self, names: Iterable[str], source: Path, target: Path) -> None:
+        """Moves entries, so that a crash after the return does not undo it."""
+        for name in names:
+            if os.path.lexists(target / name):
+                raise FailedPrecondition(f"something else has written {self._path / name} meanwhile: move it away")
+            try:
+                os.rename(source / name, target / name)
+            except OSError as exc:
+                raise FailedPrecondition(f"{self._path / name} cannot be moved: {exc.strerror}") from exc
+        sync_folder(target)
+        sync_folder(source)
+
+
+def _old_directories(work: Path) -> list[str]:
+    return [name for name in os.listdir(work) if name.startswith(_OLD_PREFIX)]

@@ -1,0 +1,32 @@
+"""The entries of a user's directory that are not the user's data."""
+
+import hashlib
+import os
+
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
+
+#: Begins the name of the directory in which new data waits until it is complete.
+STAGING_PREFIX = ".pyswarm-incoming-"
+#: Exists in a mount point for as long as its entries are being exchanged.
+EXCHANGE_DIRECTORY = ".pyswarm-exchange"
+#: A new ext4 file system has this directory.
+LOST_AND_FOUND = "lost+found"
+
+
+def key_of(path: str) -> str:
+    """Returns a short text that stands for the path in the names of files."""
+    return hashlib.sha256(os.fsencode(path)).hexdigest()[:16]
+
+
+def staging_name(path: str) -> str:
+    """Returns the name of the directory in which new data for the path waits."""
+    return STAGING_PREFIX + key_of(path)
+
+
+def is_data(entry: os.DirEntry[str]) -> bool:
+    """Returns whether an entry keeps its directory from counting as empty."""
+    if not entry.is_dir(follow_symlinks=False):
+        return True
+    if entry.name == LOST_AND_FOUND:
+        return bool(os.listdir(entry))
+    return not (entry.name == KEPT_DIRECTORY or entry.name.startswith(STAGING_PREFIX))

@@ -1,0 +1,105 @@
+"""Swaps the data of a path for restored data, or for data that was replaced earlier.
+
+- A path is replaced where its symbolic links lead, if they still lead where the swarm has recorded.
+- A directory or file is renamed and then filled, as not every file system of a user can exchange two directories.
+  Between the two steps it is missing, so no task starts.
+- A mount point cannot be renamed, so its entries are exchanged (``exchange.py``).
+- Each step may be repeated, as after a restart of the daemon.
+"""
+
+from pyswarm.agent.volumes.paths.host import HostPaths
+from pyswarm.common.errors import FailedPrecondition, NotFound
+from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.replacement import FormerData, Swap
+
+
+class PathSwaps:
+    """The steps of ``volume restore --replace`` for a path."""
+
+    def __init__(self, paths: HostPaths) -> None:
+        self._paths = paths
+
+    async def prepare(self, swap: Swap) -> None:
+        """Checks the path while its tasks may still run, and removes what an earlier restore has left."""
+        await self._paths.settle_exchange(swap.location)
+        await self._require_swappable(swap, tasks_may_run=True)
+        await self._paths.discard(swap.location)
+
+    async def check(self, swap: Swap) -> int:
+        """Checks the path once its tasks have stopped, and returns the inode of the new data."""
+        await self._require_swappable(swap, tasks_may_run=False)
+        if not swap.is_staged:
+            return await self._paths.inode(swap.incoming)
+        with self._paths.staged(swap.location) as data:
+            return data.stat().st_ino
+
+    async def swap(self, swap: Swap, operation_id: str) -> FormerData:
+        """Gives the path the new data, unless an earlier call has done that."""
+        if swap.is_staged and swap.location != swap.name:
+            # Tasks mount the path by its name, and the links in restored data are not trusted.
+            self._paths.note_filled(swap.name, operation_id)
+        if swap.exchanges_entries:
+            await self._exchange_entries(swap, operation_id)
+        elif swap.is_staged:
+            await self._install(swap, operation_id)
+        else:
+            await self._bring_back(swap)
+        return FormerData.INTACT if await self._paths.exists(swap.kept) else FormerData.MISSING
+
+    async def discard(self, swap: Swap) -> None:
+        """Leaves the path with all of its old data or all of the new, and removes new data that it did not get."""
+        await self._paths.settle_exchange(swap.location)
+        await self._paths.discard(swap.location)
+        if swap.is_staged and not await self._paths.exists(swap.location) and await self._paths.exists(swap.kept):
+            await self._paths.rename(swap.kept, swap.location)
+
+    async def _exchange_entries(self, swap: Swap, operation_id: str) -> None:
+        paths, location = self._paths, swap.location
+        await paths.settle_exchange(location)
+        if swap.is_staged:
+            is_waiting = await paths.has_staged(location)
+        else:
+            is_waiting = await paths.exists(swap.kept) and await paths.inode(swap.kept) == swap.inode
+        if is_waiting:
+            await self._require_swappable(swap, tasks_may_run=False)
+            await paths.exchange_entries(location, swap.kept, operation_id, is_staged=swap.is_staged)
+        elif not paths.is_filled_by(location, operation_id):
+            raise NotFound(f"the new data for {swap.name} was removed")
+        await paths.discard(location)
+
+    async def _install(self, swap: Swap, operation_id: str) -> None:
+        if not self._paths.is_filled_by(swap.location, operation_id):
+            await self._require_swappable(swap, tasks_may_run=False)
+            seen = await self._paths.require_writable(swap.location, replaces=True)
+            if seen.info.state is PathState.DATA:
+                await self._paths.rename(swap.location, swap.kept)
+        await self._paths.install(swap.location, swap.labels, operation_id)
+
+    async def _bring_back(self, swap: Swap) -> None:
+        if not await self._paths.exists(swap.location):
+            await self._require_swappable(swap, tasks_may_run=False)
+            await self._paths.rename(swap.kept, swap.location)
+        elif await self._paths.inode(swap.location) != swap.inode:
+            await self._require_swappable(swap, tasks_may_run=False)
+            await self._paths.exchange(swap.kept, swap.location)
+
+    async def _require_swappable(self, swap: Swap, *, tasks_may_run: bool) -> None:
+        """A container that runs would go on with the old data. One that is stopped gets the new."""
+        paths = self._paths
+        if swap.location != swap.name:
+            await paths.require_leading_to(swap.name, swap.location)
+        seen = await paths.require_writable(swap.location, replaces=True)
+        if swap.exchanges_entries and not seen.is_mount_point:
+            raise FailedPrecondition(f"{swap.location} is no longer a mount point: mount its disk, and try again")
+        if seen.is_mount_point and seen.info.state is PathState.DATA and not swap.exchanges_entries:
+            raise FailedPrecondition(
+                f"{swap.location} is a mount point, which the leader has not planned for: "
+                "upgrade all managers, and try again"
+            )
+        used = {swap.name, swap.location}
+        if not swap.is_staged:
+            if (await paths.require_writable(swap.kept, replaces=True)).is_mount_point:
+                raise FailedPrecondition(f"{swap.kept} is a mount point, and cannot be moved: use a backup of it")
+            used.add(swap.kept)
+        for path in sorted(used):
+            await paths.require_unused(path, tasks_may_run=tasks_may_run)

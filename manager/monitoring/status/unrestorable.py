@@ -1,0 +1,36 @@
+"""The problem of a path whose backups cannot be restored where it is. Pure."""
+
+from collections.abc import Iterator
+
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.wording import sentence
+from pyswarm.manager.resources.volume_records.links import has_changed_link
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations.restorability import PathReports, why_backups_are_not_restorable
+
+
+def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]:
+    """Yields a warning for each such path. A node that is down or silent has a problem of its own."""
+    for record in view.volumes.values():
+        if not is_path(record.spec.name) or record.id not in reports or is_gone(view, record.node_id):
+            continue
+        if record.restore.is_incomplete:
+            continue
+        # A missing path has a problem of its own, whose remedy works only if the link is accepted.
+        if record.is_missing and not has_changed_link(record, reports[record.id]):
+            continue
+        refusal = why_backups_are_not_restorable(view, record, reports)
+        if refusal is None or refusal.is_unknown:
+            continue
+        hostname = hostname_of(view, record)
+        yield Problem(
+            id=f"volume/{record.id}/unrestorable",
+            severity=Severity.WARNING,
+            kind="volume",
+            name=on_host(hostname, record.spec.name),
+            title=f"The backups of {record.spec.name} cannot be restored in place on {hostname}",
+            cause=f"A restore would be refused, as {refusal.cause}.",
+            remedy=sentence(refusal.remedy),
+        )

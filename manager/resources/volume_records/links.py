@@ -1,0 +1,39 @@
+"""Remembers where the symbolic links of a recorded path lead. Pure.
+
+A restore writes as root, and a container may have planted a link. So:
+
+- The target is recorded once: with the path, or for a path of release 0.5 when its node first reports it.
+- A link in another recorded path that leads out of it is not accepted then, as a task may have made it.
+- Only ``volume adopt``, which is for admins, accepts another target.
+- A path that has moved or failed over has no link, as its new node would have refused one.
+"""
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.file_limits import MAX_PATH_BYTES
+from pyswarm.common.docker.host_paths import why_left_out
+from pyswarm.common.types import Volume
+from pyswarm.common.types.hosts import PathInfo
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+
+
+def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
+    """Returns the record with the reported target, unless it has one. All managers have to know the field."""
+    if record.real_path or not info.real_path or record.restore.is_incomplete:
+        return record
+    if record.mount_point not in ("", info.mount_point):
+        return record  # its links may be on the disk that is not mounted
+    may_be_planted = any(volume_id(record.node_id, above) in view.volumes for above in info.outside_of)
+    is_accepted = is_acceptable(info) and not may_be_planted
+    return replace(record, real_path=info.real_path if is_accepted else record.spec.name)
+
+
+def is_acceptable(info: PathInfo) -> bool:
+    """Returns whether the target that a node has reported may be recorded."""
+    return not info.left_out and len(info.real_path) <= MAX_PATH_BYTES and not why_left_out(info.real_path)
+
+
+def has_changed_link(record: Volume, info: PathInfo) -> bool:
+    """Returns whether a link leads the path elsewhere than was recorded. A link that is gone leads nowhere."""
+    return bool(record.real_path) and info.real_path not in ("", record.real_path, record.spec.name)

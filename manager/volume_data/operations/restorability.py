@@ -1,0 +1,180 @@
+"""Answers "can this backup be restored there?" for a path of a node. Pure.
+
+``compose up``, ``status``, the plans of restores and failovers, and the commands that carry them out all ask
+``why_not_restorable``, so none of them promises what another refuses. The rules:
+
+1. A node that has not answered is unknown, and never counts as able.
+2. The policy has to allow bind mounts on the node, and the path must not contain another recorded one.
+3. Where the path is recorded, it is restored in place. Its links have to lead where the swarm has recorded.
+4. On any other node it must have no links, and no data except for an outdated copy.
+5. The disk needs room for the backup beside the present data.
+
+The node checks the path again before it writes, as the answer may be outdated by then.
+"""
+
+import shlex
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.recorded_paths import is_within
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.text import one_line
+from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.hosts import NO_ANSWER, PathInfo, PathState
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
+from pyswarm.common.types.volume import Obstacle
+from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.links import has_changed_link
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import outdated_on
+from pyswarm.manager.resources.volume_records.paths import paths_on
+from pyswarm.manager.tasks.scheduler import constraints
+from pyswarm.manager.tasks.scheduler.scheduler import policy_of
+from pyswarm.manager.volume_data.operations import steps
+
+#: What nodes have said about paths, by the id that a record of each has or would have.
+PathReports = Mapping[str, PathInfo]
+_MAX_REASON_CHARS = 400
+
+
+class Refusal(NamedTuple):
+    """Why a path cannot be restored, and what to do. Both are phrases without a full stop."""
+
+    cause: str
+    remedy: str
+    #: The node has not answered, so it may turn out to be able.
+    is_unknown: bool = False
+
+    def error(self) -> FailedPrecondition:
+        """Returns the error of a command that is refused for this reason."""
+        return FailedPrecondition(f"{self.cause}: {self.remedy}")
+
+
+def why_not_restorable(
+    view: View, node: Node, path: str, reports: PathReports, *, size_bytes: int = 0, replaces: bool = False
+) -> Refusal | None:
+    """Returns why the node cannot take ``size_bytes`` of data at the path, or None if it can. ``replaces`` says
+    that the user has asked for present data to be replaced."""
+    hostname = node.description.hostname or node.id
+    ref, info = on_host(hostname, path), reports.get(volume_id(node.id, path))
+    record = view.volumes.get(volume_id(node.id, path)) if replaces else None
+    if record is not None and (inner := recorded_inside(view, node.id, path)):
+        return Refusal(f"{ref} contains {inner[0].spec.name}, which is kept by itself", "restore to another path")
+    try:
+        require_paths(view, node, [path])
+    except FailedPrecondition as exc:
+        cause, _, remedy = str(exc).rpartition(": ")
+        return Refusal(cause, remedy)
+    if info is None or info.refusal == NO_ANSWER:
+        silent = hostname if info is None else f"the file system of {ref}"
+        return Refusal(
+            f"{silent} has not answered, so it is unknown whether {ref} can be written", "try again", True
+        )
+    if record is not None:
+        refusal = _why_not_in_place(record, info, hostname)
+    else:
+        may_have_data = bool(outdated_on(view, node.id, path)) or (replaces and info.mount_point != path)
+        refusal = _why_not_elsewhere(ref, info, may_have_data=may_have_data)
+    if refusal is None and size_bytes > info.free_bytes:
+        other_way = "restore to another path" if record is not None else "add a node"
+        return Refusal(
+            f"{ref} has no room for {human_bytes(size_bytes)}", f"free some space there, or {other_way}"
+        )
+    return refusal
+
+
+def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Refusal | None:
+    if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
+        return Refusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node")
+    if info.state is PathState.DATA and not may_have_data:
+        return Refusal(f"{ref} has other data", "rename it there, or add a node")
+    return None
+
+
+def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal | None:
+    path = record.spec.name
+    ref = on_host(hostname, path)
+    adopt = shlex.join(("pyswarm", "volume", "adopt", ref))
+    if not info.left_out and has_changed_link(record, info):
+        target = one_line(info.real_path, _MAX_REASON_CHARS)
+        before = "had no such link" if record.real_path == path else f"led to {record.real_path}"
+        return Refusal(
+            f"a symbolic link now leads {ref} to {target}, although it {before} when it was recorded",
+            f"undo that, or have an admin accept the new target with '{adopt}'",
+        )
+    if reason := info.real_path_refusal if info.real_path else info.refusal:
+        remedy = "change that, or restore to another path"
+        if not info.real_path and not info.left_out and info.state is PathState.DATA:
+            remedy = f"upgrade {hostname}, or restore to another path"
+        return Refusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", remedy)
+    is_linked = info.real_path not in ("", path)
+    is_full_mount_point = info.mount_point == path and info.state is PathState.DATA
+    if not record.real_path and (is_linked or is_full_mount_point):
+        if is_linked:
+            remedy = f"upgrade all managers, and have an admin accept its target with '{adopt}'"
+            return Refusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
+        return Refusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
+    return None
+
+
+def why_backups_are_not_restorable(view: View, record: Volume, reports: PathReports) -> Refusal | None:
+    """Returns why the newest backup of a recorded path, or its first one, could not be restored in place."""
+    node = view.nodes.get(record.node_id)
+    newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)
+    if node is None or (newest is None and not _gets_backups(view, record)):
+        return None
+    # A running backup or restore has temporary files on the disk.
+    size_bytes = room_for(newest) if steps.running_on(view, record.id) is None else 0
+    return why_not_restorable(view, node, record.spec.name, reports, size_bytes=size_bytes, replaces=True)
+
+
+def _gets_backups(view: View, record: Volume) -> bool:
+    if not record.claims or record.settings.is_cache or record.settings.backups_off:
+        return False
+    if record.settings.backup_every_s:
+        return True
+    # Paths inside another one have their own records only while that gets no backups.
+    is_split = bool(recorded_inside(view, record.node_id, record.spec.name))
+    return not is_split and record.unprotected is not Obstacle.TOO_LARGE
+
+
+def room_for(source: object, *, has_other_places: bool = False) -> int:
+    """Returns the bytes that a restore from this source needs; 0 unless it is a backup.
+
+    A backup of release 0.5 has only the length of its files, which is far more than sparse files need. That makes
+    a failover prefer another node, but it must not rule out the only place of a restore."""
+    if not isinstance(source, Backup):
+        return 0
+    return source.snapshot.disk_bytes or (source.snapshot.size_bytes if has_other_places else 0)
+
+
+def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
+    """Raises FailedPrecondition if the swarm must not have the node write to the paths among ``names``. This is
+    the part of ``why_not_restorable`` that needs no answer of the node."""
+    hostname, policy = node.description.hostname or node.id, policy_of(view.cluster)
+    for path in filter(is_path, names):
+        steps.require_upgraded(node, features.HOST_PATHS)
+        limits = constraints.readable(tuple(policy.nodes.get("bind", ())))
+        if "bind" not in policy.allowed or not constraints.fits(limits, node):
+            raise FailedPrecondition(
+                f"the swarm's policy allows no bind mount on {hostname}: allow that, or choose another node"
+            )
+        if inner := recorded_inside(view, node.id, path):
+            raise FailedPrecondition(
+                f"{on_host(hostname, path)} contains {inner[0].spec.name}, which has other data: "
+                "move that away, or choose another node"
+            )
+
+
+def recorded_inside(view: View, node_id: str, path: str) -> list[Volume]:
+    """Returns the node's other records that lie in the path, without the data that a mount point has kept."""
+    inner = []
+    for name, record in sorted(paths_on(view, node_id).items()):
+        if name != path and is_within(name, path) and f"/{KEPT_DIRECTORY}/" not in name.removeprefix(path):
+            inner.append(record)
+    return inner
