@@ -190,10 +190,10 @@ class Volume(Object, frozen=True):
     retention_waits_until: Annotated[datetime | None, Since(5)] = None
     #: Of a path: that of the file system on which its node has it. On another one, it counts as missing.
     mount_point: Annotated[str, Since(5)] = ""
-    #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
-    last_used_on: Annotated[str, Since(6)] = ""
     #: Of a path: where its symbolic links are accepted to lead, or its name if none is. Empty until its node says.
     real_path: Annotated[str, Since(6)] = ""
+    #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
+    last_used_on: Annotated[str, Since(6)] = ""
 
     @property
     def is_on_drbd(self) -> bool:
