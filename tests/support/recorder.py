@@ -26,7 +26,8 @@ class Recorder:
         headers = {"Server": "pyswarm/0 (linux)", "Api-Version": API_VERSION}
         if request.path.endswith("/_ping"):
             return web.Response(text="OK", headers=headers)
-        value: Any = {"message": f"{path} is not here"}
+        # It has none of pyswarm's own routes, and says so as a gateway does.
+        value: Any = {"message": "page not found" if "/pyswarm/" in path else f"{path} is not here"}
         status = 404
         if request.method == "POST" and "/pyswarm/" not in request.path:
             body = json.loads(await request.read() or b"null")
