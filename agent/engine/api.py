@@ -95,6 +95,8 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     exposes_port: bool = False
     has_health_check: bool = False
     mounts: tuple[ContainerMount, ...] = ()
+    #: The ``VOLUME`` lines of its image.
+    declared_paths: tuple[str, ...] = ()
     created_s: float = 0.0
     started_s: float = 0.0
 

@@ -50,6 +50,7 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         exposes_port=bool(config.get("ExposedPorts")),
         has_health_check=(check.get("Test") or ["NONE"])[0] != "NONE",
         mounts=_mounts(shown),
+        declared_paths=tuple(config.get("Volumes") or ()),
         created_s=_seconds(shown.get("Created", _NEVER)),
         started_s=_seconds(state.get("StartedAt", _NEVER)),
     )

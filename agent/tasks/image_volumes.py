@@ -12,8 +12,10 @@ from pyswarm.agent.volumes.local.writes import was_written
 from pyswarm.common.docker.image_content import declared_volumes
 from pyswarm.common.docker.image_volumes import (
     added_volumes,
+    clean_path,
     is_made_for,
     keeps_image_volumes,
+    mounted_paths,
     with_declared,
 )
 from pyswarm.common.errors import NotFound, VolumeInUse
@@ -40,6 +42,15 @@ class ImageVolumes:
         self.written = written
         self._container: ContainerInfo | None = None
         self._interval_s = LOOK_INTERVAL_S
+
+    @property
+    def declared_paths(self) -> tuple[str, ...] | None:
+        """The ``VOLUME`` paths of the image at which the task's own spec has mounts. None until the container has
+        started, and for a task whose data may be lost."""
+        if not self._is_kept or self._container is None or not self._container.started:
+            return None
+        declared = set(map(clean_path, self._container.declared_paths))
+        return tuple(sorted(declared & mounted_paths(self._task.spec.container_spec)))
 
     async def mounted(self, task: Task, image: LocalImage | None) -> Task:
         """The task with the mounts of its image's volumes."""

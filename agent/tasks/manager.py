@@ -492,7 +492,8 @@ class TaskManager(TaskDriver):
 
     def _set(self, status: TaskStatus) -> int:
         # The managers must hear of the data no later than of the task's end, which lets its successor start.
-        return super()._set(msgspec.structs.replace(status, image_volumes=self.image_volumes.written))
+        written, declared_paths = self.image_volumes.written, self.image_volumes.declared_paths
+        return super()._set(msgspec.structs.replace(status, image_volumes=written, declared_paths=declared_paths))
 
     def _enter(self, state: TaskState, container: ContainerInfo | None = None) -> int:
         return self._set(transitions.entered(self.record.status, state, self._now(), container))

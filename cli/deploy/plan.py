@@ -239,9 +239,16 @@ class Planner:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
         have to get the volumes of others first."""
         requests = []
-        for name, change in plan.services.items():
-            if change.has_new_image or any(move.target == UNCHECKED for move in self.moves[name]):
-                requests.append(self._requests[name])
+        for name, request in self._requests.items():
+            is_unchecked = any(move.target == UNCHECKED for move in self.moves[name])
+            if name in plan.services:
+                needs_check = plan.services[name].has_new_image or is_unchecked
+            else:
+                # Its node may be rejecting its tasks until the user chooses, which changes nothing in the files.
+                is_answered = is_unchecked and bool(self._choices.data.answer)
+                needs_check = is_answered and not plan.before.running(plan.before.services[name])
+            if needs_check:
+                requests.append(request)
         project = project_facts(self._project.name, plan.before, self._volumes, self._defined, self._choices.data)
         decision = guard_services(self._client, project, plan.before, requests, self.moves)
         specs = {name: request.spec for name, request in self._requests.items()}

@@ -104,6 +104,9 @@ class TaskStatus(Object, frozen=True):
     image_volumes: Annotated[dict[str, str], Since(4)] = {}
     #: None until its node has reported them.
     traits: Annotated[ContainerTraits | None, Since(4)] = None
+    #: The paths of its mounts that are a ``VOLUME`` of its image, once a project's container has started. Managers
+    #: record these with the volumes, not in the status.
+    declared_paths: Annotated[tuple[str, ...] | None, Since(6)] = None
 
     @property
     def has_process(self) -> bool:

@@ -194,6 +194,8 @@ class Volume(Object, frozen=True):
     real_path: Annotated[str, Since(6)] = ""
     #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
     last_used_on: Annotated[str, Since(6)] = ""
+    #: The services that have last mounted it at a ``VOLUME`` of their image, each with that path and no slot.
+    declared_at: Annotated[tuple[ImageMount, ...], Since(6)] = ()
 
     @property
     def is_on_drbd(self) -> bool:

@@ -229,6 +229,7 @@ def _name(volume: VolumeInfo, own: str) -> str:
 def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
     """A volume in Docker's JSON; without ``own`` under its plain name."""
     mount = volume.stored.spec.image_mount if volume.stored is not None else None
+    declared_at = volume.stored.declared_at if volume.stored is not None else ()
     return {
         "CreatedAt": volume.created_at,
         "Driver": volume.driver,
@@ -251,6 +252,7 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
             **({"Protection": msgspec.to_builtins(volume.protection)} if volume.protection is not None else {}),
             **({"ImageMount": msgspec.to_builtins(mount)} if mount is not None else {}),
             **({"Shadowed": True} if volume.stored is not None and volume.stored.is_shadowed else {}),
+            **({"DeclaredAt": msgspec.to_builtins(declared_at)} if declared_at else {}),
             **({"Usage": msgspec.to_builtins(volume.usage)} if volume.usage is not None else {}),
             **(
                 {"Settings": msgspec.to_builtins(stored.settings)}

@@ -13,7 +13,7 @@ from pyswarm.common.docker.image_volumes import added_volumes, with_volumes
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types import Task
+from pyswarm.common.types import Mount, Task
 
 pytestmark = pytest.mark.integration_docker
 
@@ -57,3 +57,21 @@ async def test_a_kept_volume_is_mounted_only_where_the_image_declares_one(
     task = with_volumes(task, {"/data": "kept", "/app": "former"})
     mounted = added_volumes((await ImageVolumes(engine, SystemClock(), task, {}).mounted(task, None)).spec)
     assert (sorted(mounted), mounted["/data"]) == (["/bin", "/data"], "kept")
+
+
+async def test_the_mounts_at_a_volume_line_are_reported_once_the_container_has_started(
+    engine: DockerEngine, task: Task
+) -> None:
+    mounts = tuple(Mount(type="volume", source="declared-data", target=path) for path in ("/data", "/uploads"))
+    task = replace(task, spec=replace(task.spec, container_spec=replace(task.spec.container_spec, mounts=mounts)))
+    volumes = ImageVolumes(engine, SystemClock(), task, {})
+    await engine.create(await volumes.mounted(task, None), [], egress=False)
+    try:
+        await volumes.look(await engine.inspect(task.container_name))
+        before_start = volumes.declared_paths
+        await engine.start(task.container_name)
+        await volumes.look(await engine.inspect(task.container_name))
+        assert (before_start, volumes.declared_paths) == (None, ("/data",))
+    finally:
+        await volumes.remove_container()
+        await engine.remove_volume("declared-data", force=True)

@@ -336,6 +336,7 @@ class VolumeExtras(TypedDict, total=False):
     Protection: Protection
     ImageMount: ImageMount
     Shadowed: bool
+    DeclaredAt: list[ImageMount]
 
 
 class ImageMount(TypedDict, total=False):

@@ -17,6 +17,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, TaskState, TaskStatus
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.resources.volume_records import note_created, release_rejected
+from pyswarm.manager.resources.volume_records.declared_mounts import record_declared
 from pyswarm.manager.resources.volume_records.image_volumes import record_written
 from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 from pyswarm.manager.tasks.dispatcher.macs import networks_with
@@ -55,7 +56,7 @@ def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | 
     ended = (known.ended_at or at) if reported.state.ended or reported.unhealthy else None
     # An agent that has restarted reports before it has inspected the image again.
     port, traits = reported.image_port or known.image_port, reported.traits or known.traits
-    reported = replace(reported, image_port=port, traits=traits, image_volumes={})
+    reported = replace(reported, image_port=port, traits=traits, image_volumes={}, declared_paths=None)
     status = replace(reported, running_since=since, ended_at=ended)
     unchanged = replace(status, timestamp=known.timestamp, running_since=known.running_since) == known
     return None if unchanged else status
@@ -132,6 +133,8 @@ class StatusWriter:
                         replace_outdated(tx, outdated)
                     task = tx.view.tasks.find(task_id)
                 reported = heard.status
+                if reported.declared_paths is not None and self._store.can_store(features.DECLARED_MOUNTS):
+                    record_declared(tx, task, reported.declared_paths)
                 if reported.traits is not None and not self._store.can_store(features.CONTAINER_TRAITS):
                     reported = replace(reported, traits=None)
                 status = next_status(task, reported, tx.now) or task.status

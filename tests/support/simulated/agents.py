@@ -222,6 +222,7 @@ class Agents(StoreLoop):
             err=error,
             container_status=ContainerStatus(exit_code=int(bool(error))),
             image_volumes=written,
+            declared_paths=_declared_paths(task) if state is TaskState.RUNNING else None,
         )
         return StatusReport(status)
 
@@ -233,10 +234,18 @@ def _remove(host: Host, task_id: str) -> None:
             host.volumes.pop(new_name(container.task, path), None)
 
 
-def _with_image_volume(task: Task) -> Task:
+def _declared_paths(task: Task) -> tuple[str, ...] | None:
+    """Returns the ``VOLUME`` lines of the task's image, or None if the task's data may be lost."""
     spec = task.spec.container_spec
+    if not keeps_image_volumes(task.service_labels, spec):
+        return None
     path = IMAGE_PATH if spec.image.startswith(IMAGE_WITH_VOLUME) else IMAGE_PATHS.get(spec.image)
-    return with_declared(task, [path]) if path and keeps_image_volumes(task.service_labels, spec) else task
+    return (path,) if path else ()
+
+
+def _with_image_volume(task: Task) -> Task:
+    paths = _declared_paths(task)
+    return with_declared(task, paths) if paths else task
 
 
 def _refusal(host: Host, task: Task) -> str:

@@ -4,7 +4,8 @@ The rules:
 
 1. A service is checked when it is created or gets another image. Caches and one-off jobs are not checked.
 2. Data is left behind if the new image no longer has a ``VOLUME`` at its path. That applies to the image's own
-   volumes, and to mounts of the Compose file that were at a ``VOLUME`` of the former image.
+   volumes, and to mounts of the Compose file that were at a ``VOLUME`` of the former image. The swarm records
+   those mounts, because that image cannot be read after ``down``, or by a user who is no admin.
 3. Data is also left behind if a new service would have had it under the name of a service that is gone from the
    files. The new service then counts as renamed (``renames.py``).
 4. ``up`` is refused until the user has chosen ``--keep-data`` or ``--start-empty``. One option decides for all
@@ -25,6 +26,7 @@ from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import (
     FORMER_PGDATA,
     container_of,
+    declared_mounts,
     kept_at,
     left_mounts,
     mounts_of,
@@ -167,7 +169,8 @@ def _new_moves(
         if volume.path not in image.volumes and volume.path not in mounts_of(service.spec):
             left_behind[volume.path] = volume.ref
     former_image = _former_image(service) or service.deployed_image
-    for path in left_mounts(service.spec, image, former_image, empty_paths):
+    declared = declared_mounts(service.spec, project.volumes)
+    for path in left_mounts(service.spec, image, former_image, empty_paths, declared):
         if path in sources:
             left_behind[path] = sources[path]
 
@@ -193,7 +196,7 @@ def _unchecked_moves(
     former_image = _former_image(service)
     former_paths = former_image.volumes if former_image is not None else {FORMER_PGDATA}
     paths = {volume.path for volume in volumes} - mounts_of(service.spec).keys()
-    paths |= sources.keys() & former_paths
+    paths |= sources.keys() & {*former_paths, *declared_mounts(service.spec, project.volumes)}
     if FORMER_PGDATA in sources and pgdata_in(container_of(service.spec).get("Env")):
         # The Compose file tells PostgreSQL where its data is, so the image does not matter.
         paths.discard(FORMER_PGDATA)
@@ -222,12 +225,15 @@ def _former_image(service: ServiceFacts) -> ImagePaths | None:
 def _filled_mounts(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
     """Returns the sources of the Compose file's mounts to which the service has written before, by path."""
     deployed = project.deployed.get(service.name)
+    declared = declared_mounts(service.spec, project.volumes)
     sources = {}
     for path, source in written_mounts(service.spec).items():
-        if deployed is not None:
+        if path in declared:
+            is_filled = True
+        elif deployed is not None:
             is_filled = written_mounts(deployed).get(path) == source
         else:
-            # Nothing says which image has written to a new service's volumes, except PostgreSQL's well-known path.
+            # Release 0.5 has not recorded such mounts, but PostgreSQL's path is well known.
             is_filled = path == FORMER_PGDATA and bool(of_source(project.volumes, source))
         if is_filled:
             sources[path] = source
@@ -244,6 +250,7 @@ def _mounts_at_risk(project: ProjectFacts, service: ServiceFacts) -> dict[str, s
     if former_image is None:
         return sources
     data_paths = {*former_image.volumes, former_image.pgdata, *(move.path for move in _checked_moves(service))}
+    data_paths |= declared_mounts(service.spec, project.volumes)
     return {path: source for path, source in sources.items() if path in data_paths}
 
 

@@ -15,6 +15,8 @@ from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, clean_path, moved_volumes, moves_label
 from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
+from pyswarm.common.docker.recorded_paths import bound_path
+from pyswarm.common.volumes.names import is_path
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -104,13 +106,42 @@ def still_needed(moves: Iterable[MovedVolume], image: ImagePaths) -> list[MovedV
     ]
 
 
-def left_mounts(spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str]) -> Iterator[str]:
-    """The paths of the file's mounts that the image no longer uses. ``new`` are the paths at which it would get an
-    empty volume. Without the ``former`` image, a mount counts if such a volume is above it."""
+def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
+    """Returns the paths of the file's mounts that were at a ``VOLUME`` of the service's image when it last ran.
+    The swarm records that with the volumes, so any user can read it, also after ``down``."""
+    paths = set()
+    for volume in volumes:
+        for declared in volume["Pyswarm"].get("DeclaredAt", ()):
+            path = declared["Target"]
+            is_mounted = declared["ServiceName"] == spec["Name"] and path in written_mounts(spec)
+            if is_mounted and _has_data_in(mounts_of(spec)[path], volume):
+                paths.add(path)
+    return paths
+
+
+def _has_data_in(mount: Json, volume: Volume) -> bool:
+    """Returns whether a mount shows the files of a volume or of a recorded path."""
+    if not is_path(volume["Name"]):
+        return bool(of_source([volume], mount["Source"]))
+    driver = (mount.get("VolumeOptions") or {}).get("DriverConfig") or {}
+    host_path = mount["Source"] if mount["Type"] == "bind" else bound_path(driver.get("Options") or {})
+    return bool(host_path) and is_within(clean_path(host_path), volume["Name"])
+
+
+def left_mounts(
+    spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str], declared: Collection[str]
+) -> Iterator[str]:
+    """Yields the paths of the file's mounts that the image no longer uses.
+
+    ``new`` are the paths at which the image would get an empty volume, and ``declared`` is the result of
+    ``declared_mounts``. If nothing is known of the ``former`` image, a mount counts if a new volume is above it.
+    """
     for path in written_mounts(spec).keys() - image.volumes:
         if path == FORMER_PGDATA and image.pgdata:
             pgdata = pgdata_in(container_of(spec).get("Env")) or image.pgdata
             is_left = not any(is_within(pgdata, each) for each in mounts_of(spec))
+        elif path in declared:
+            is_left = bool(new)
         elif former is not None:
             is_left = bool(new) and path in former.volumes
         else:

@@ -14,8 +14,12 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.storage.data_guard import gather
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.image_volumes import added_volumes
+from pyswarm.common.types.volume import ImageMount, Volume
+from pyswarm.manager.consensus.state import entry
 
+GOLDEN = Path(__file__).parents[3] / "golden/state/volume_declared_at_v6.hex"
 OLD, NEW = IMAGE_PATHS["pg:17"], IMAGE_PATHS["pg:18"]
 PGDATA = {"pg:17": OLD, "pg:18": f"{NEW}/18/docker"}
 UP = "compose -f compose.yaml -p shop up -d"
@@ -213,6 +217,53 @@ def test_a_node_rejects_a_moved_volume_of_an_image_that_the_manager_cannot_read(
     assert any(f"no VOLUME at {OLD}" in task.status.err for task in user.world.store.view.tasks.values())
     user.run(f"{UP} --keep-data")
     assert user.data() == {OLD: (1,), NEW: ()}
+
+
+@pytest.mark.parametrize("source", ["data", "/srv/shop/data"])
+def test_a_moved_volume_is_noticed_after_each_down(user: User, source: str) -> None:
+    volumes = [f"{source}:/a"]
+    user.up("app:1", volumes=volumes)
+    user.write()
+    user.run("compose -p shop down")
+    user.up("app:1", volumes=volumes)
+    for _ in range(2):
+        user.run("compose -p shop down")
+        user.run(user.refused("app:2", volumes=volumes)[0])
+        assert user.data() == {"/b": (1,)}
+    user.run("compose -p shop down")
+    user.up("app:2", volumes=[f"{source}:/b"])
+    assert user.data() == {"/b": (1,)}
+
+
+def test_a_mount_that_was_at_no_volume_needs_no_choice_after_down(user: User) -> None:
+    user.up("app:1", volumes=["data:/uploads"])
+    user.run("compose -p shop down")
+    user.up("app:2", volumes=["data:/uploads"])
+
+
+@pytest.mark.parametrize("is_down", [False, True])
+def test_a_user_who_can_read_no_image_starts_empty_only_on_request(user: User, is_down: bool) -> None:
+    with (
+        mock.patch.object(gather, "image_paths", return_value=None),
+        mock.patch.object(gather, "container_paths", return_value=None),
+    ):
+        user.up("app:1", volumes=["data:/a"])
+        user.write()
+        if is_down:
+            user.run("compose -p shop down")
+        user.up("app:2", volumes=["data:/a"])
+        assert "/b" not in user.data()
+        assert any("no VOLUME at /a" in task.status.err for task in user.world.store.view.tasks.values())
+        user.run(f"{UP} --start-empty")
+        assert user.data()["/b"] == ()
+        user.run("compose -p shop down")
+        user.run(UP)
+        assert user.data()["/b"] == ()
+
+
+def test_the_mounts_at_a_volume_line_are_stored_in_format_6() -> None:
+    volume = Volume(id="v", declared_at=(ImageMount(service_name="shop_db", target="/a"),))
+    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (GOLDEN.read_text().strip(), 6)
 
 
 def test_a_rename_is_noticed_with_an_image_that_the_manager_cannot_read(user: User) -> None:
