@@ -15,12 +15,13 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.specs.backups import interval_text, swarm_interval_s
 from pyswarm.common.docker.host_paths import may_hold_data
+from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, PathUse, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import has_template
 from pyswarm.common.docker.volume_drivers import uses_host_disk
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.container import Mount
-from pyswarm.common.volumes.settings import parse_interval
+from pyswarm.common.volumes.settings import MAX_DEFAULT_BACKUP_BYTES, parse_interval
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
@@ -87,7 +88,18 @@ def _of_existing(volume: Volume) -> tuple[str, str]:
         return volume["Name"], _how(0, standby if "standby" in protection.get("Copies", ()) else "")
     # Managers of release 0.3 report only the settings.
     how = _how(protection.get("BackupEvery", settings.get("BackupEvery", 0)), standby)
+    if _may_be_too_large(volume):
+        how += f" if not above {MAX_DEFAULT_BACKUP_BYTES // 10**9} GB"
     return volume["Name"], "manual backups only" if how == _NO_COPY and protection.get("Copies") else how
+
+
+def _may_be_too_large(volume: Volume) -> bool:
+    """Returns whether the default schedule may yet find the data too large: it was there before the swarm, and
+    has had no backup so far. A volume that the swarm has created starts empty."""
+    extras = volume["Pyswarm"]
+    has_own_schedule = bool(extras.get("Settings", {}).get("BackupEvery"))
+    is_default = bool(extras.get("Protection", {}).get("BackupEvery")) and not has_own_schedule
+    return is_default and "LastBackupAt" not in extras and VOLUME_LABEL not in (volume.get("Labels") or {})
 
 
 def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int) -> Iterator[tuple[str, str]]:

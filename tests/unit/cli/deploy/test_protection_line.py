@@ -3,6 +3,7 @@
 from typing import Any
 
 from pyswarm.cli.deploy.storage.summary import protection_line
+from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PathUse
 
 
@@ -16,7 +17,8 @@ def mount(name: str, **options: str) -> dict[str, Any]:
 
 
 def listed(name: str, **protection: Any) -> Any:
-    return {"Name": name, "Pyswarm": {"Claims": [{"ServiceName": "db"}], "Protection": protection}}
+    extras = {"Claims": [{"ServiceName": "db"}], "Protection": protection}
+    return {"Name": name, "Labels": {} if name.startswith("/") else {VOLUME_LABEL: ""}, "Pyswarm": extras}
 
 
 def test_a_project_without_data_has_no_line() -> None:
@@ -64,6 +66,19 @@ def test_a_path_goes_by_the_record_that_contains_it() -> None:
     specs = [service(*binds, mount("bound", type="none", o="bind", device="/srv/a"))]
     uses = {"/srv/a": PathUse(), "/srv/a/db": PathUse(), "/mnt/nas": PathUse(share="nas:/")}
     assert protection_line(specs, [listed("/srv/a", BackupEvery=3600)], 3600, uses) == (
-        "Data: backup every 1h: /srv/a; no copy on another host: /srv/a/link, /var/log/a "
+        "Data: backup every 1h if not above 20 GB: /srv/a; no copy on another host: /srv/a/link, /var/log/a "
         "('pyswarm status' says what to do)"
+    )
+
+
+def test_no_default_backup_is_promised_for_earlier_data_of_unknown_size() -> None:
+    volumes = [
+        listed(name, BackupEvery=3600) for name in ("/srv/library", "moved-in", "saved", "scheduled", "new")
+    ]
+    _, moved_in, saved, scheduled, _ = volumes
+    moved_in["Labels"] = saved["Labels"] = scheduled["Labels"] = None
+    saved["Pyswarm"]["LastBackupAt"] = "2025-01-01T00:00:00Z"
+    scheduled["Pyswarm"]["Settings"] = {"BackupEvery": 3600}
+    assert protection_line([service()], volumes, 3600) == (
+        "Data: backup every 1h: new, saved, scheduled; backup every 1h if not above 20 GB: /srv/library, moved-in"
     )
