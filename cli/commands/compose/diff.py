@@ -7,6 +7,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.selection import plan_options, selected
+from pyswarm.cli.commands.compose.typed_command import typed_up
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import emit_lines, warn
@@ -29,7 +30,8 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 
     project, translation, choices = selected(client, options)
-    planner = Planner(client, project, translation, choices._replace(data=DataChoice(may_pull=False)))
+    choices = choices._replace(data=DataChoice(may_pull=False), command=typed_up())
+    planner = Planner(client, project, translation, choices)
     plan = planner.plan()
     builds = [] if options["no_build"] else outdated(client, project)
     warnings = [*plan.warnings, *removed_protection(client, plan.before.services, plan.steps)]

@@ -1,16 +1,15 @@
 """``pyswarm compose up``."""
 
-import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
-from click.core import ParameterSource
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
+from pyswarm.cli.commands.compose.typed_command import typed_command, typed_up
 from pyswarm.cli.parsing.base import command, pass_client, refused, together
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
@@ -97,12 +96,12 @@ def up(
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
     if send and (move_in or keep_live):
         raise UsageError("--send needs a path that is live already: use it in a further 'up'")
-    waits, bare_command = wait or move_in or bool(keep_live) or not detach, _typed_command(with_own_options=False)
+    waits, bare_command = wait or move_in or bool(keep_live) or not detach, typed_up()
     locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
     with locked as (selection, lock):
         project, translation, choices = selection
         recorder = Recorder(client, lock)
-        answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", _typed_command())
+        answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", typed_command())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
         backs_up = not no_backup and choices.takeover is None
         choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command, sent_paths=send)
@@ -161,27 +160,3 @@ def _locked_selection(
         steps(client, MoveRequest(options, command, live_paths, asks)) as selection,
     ):
         yield selection, lock
-
-
-def _typed_command(*, with_own_options: bool = True) -> str:
-    """This command with the options that it was given, so that a suggestion acts on the same swarm and project."""
-    words: list[str] = []
-    context: click.Context | None = click.get_current_context()
-    while context is not None:
-        own = [context.info_name or "" if context.parent else "pyswarm"]
-        for param in context.command.params if words or with_own_options else ():
-            name = param.name or ""
-            if name in context.params and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-                own += _words(param, context.params[name]) if name not in ("keep_data", "start_empty") else []
-        words, context = own + words, context.parent
-    return shlex.join(words)
-
-
-def _words(param: click.Parameter, value: Any) -> list[str]:
-    if not isinstance(param, click.Option):
-        return list(value)
-    if param.is_flag:
-        return param.opts[:1] if value else param.secondary_opts[:1]
-    values = value if param.multiple else [value]
-    texts = ("=".join(map(str, each)) if isinstance(each, tuple) else str(each) for each in values)
-    return [word for text in texts for word in (param.opts[0], text)]
