@@ -20,6 +20,7 @@ images if the host has noted that the swarm brought them (``agent/images/owned.p
 from collections.abc import Mapping
 
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL, OURS_LABEL, TASK_ID_LABEL, TASK_NAME_LABEL
+from pyswarm.common.types.volume import is_anonymous
 
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
@@ -39,6 +40,12 @@ def project_of_container(labels: Mapping[str, str]) -> str:
     if _COMPOSE_CONFIG_HASH_LABEL in labels or labels.get(COMPOSE_ONE_OFF_LABEL) == "True":
         return labels.get(COMPOSE_PROJECT_LABEL, "")
     return ""
+
+
+def is_volume_of_compose(name: str, labels: Mapping[str, str]) -> bool:
+    """Whether Docker Compose has made this volume of a project. The swarm gives a name to each volume that it
+    makes for a project, so an anonymous volume has moved in too."""
+    return COMPOSE_PROJECT_LABEL in labels or is_anonymous(name, labels)
 
 
 def cluster_network_of(labels: Mapping[str, str]) -> str:

@@ -2,37 +2,28 @@
 
 from __future__ import annotations
 
-import json
-import re
-import time
 from typing import TYPE_CHECKING
-from urllib.parse import quote
 
 import click
 from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.stack_objects import filters_of, listed, remove_services, swarm_if_admin
-from pyswarm.cli.commands.compose.project import current_project, project_name
+from pyswarm.cli.api.stack_objects import listed, remove_services, swarm_if_admin
+from pyswarm.cli.commands.compose.project import current_project, project_if_any, project_name
 from pyswarm.cli.commands.compose.targets import timeout_option
 from pyswarm.cli.commands.stack.rm import remove_stack, wait_for_tasks
-from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.deploy.deployed import deployed_services
 from pyswarm.cli.deploy.history.lock import project_lock, project_path
 from pyswarm.cli.deploy.stopping import stop_before_removal
+from pyswarm.cli.deploy.storage.removal import external_volumes, remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client, refused
-from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
-from pyswarm.cli.shared.output import emit_lines, fail_with, warn
-from pyswarm.common.errors import InUse, VolumeInUse
-from pyswarm.common.types.replacement import KEPT_INFIX
+from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.shared.output import emit_lines, fail_with
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.types.objects import Service, Volume
+    from pyswarm.cli.api.types.objects import Service
+    from pyswarm.cli.composefile.project.model import Project
     from pyswarm.cli.deploy.move_in.record import Move
-
-#: How long hosts may take to remove the containers of tasks that have ended.
-_IN_USE_TIMEOUT_S = 30.0
-_POLL_S = 0.5
 
 
 @refused("rmi")
@@ -76,11 +67,22 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         return
     if not volumes:
         _leave_images(client, name, list(present.values()))
+        remove_project(client, name, timeout)
+        return
+    external = external_volumes(_project_if_readable(), present.values())
     remove_project(client, name, timeout)
-    if volumes:
-        if lock.token:
-            client.delete(project_path(name, "deployments"))
-        fail_with(remove_volumes(client, name))
+    if lock.token:
+        client.delete(project_path(name, "deployments"))
+    is_in_swarm = bool(present) or (move is not None and move.is_finished)
+    fail_with(remove_volumes(client, name, external=external, is_in_swarm=is_in_swarm))
+
+
+def _project_if_readable() -> Project | None:
+    """Returns the project of the files. A project whose files are missing or invalid can be removed too."""
+    try:
+        return project_if_any()
+    except CliError:
+        return None
 
 
 def _leave_images(client: Client, name: str, services: list[Service]) -> None:
@@ -121,59 +123,3 @@ def remove_project(client: Client, name: str, timeout_s: int | None = None) -> N
     """Removes all of a project but its volumes."""
     stop_before_removal(client, name, None, timeout_s)
     fail_with(remove_stack(client, name, wait=True, keep_used=True))
-
-
-def remove_volumes(client: Client, stack: str, prefixes: tuple[str, ...] = ("",)) -> list[str]:
-    """Removes those whose names begin with one of ``prefixes``, and returns the errors. External volumes do not
-    have the stack's label."""
-    found = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(stack)))
-    found["Volumes"] = [volume for volume in found["Volumes"] if volume["Name"].startswith(prefixes)]
-    errors = [f"Volumes may be left: {warning}" for warning in found.get("Warnings") or ()]
-    nodes = {node["ID"] for node in client.get("/nodes")} if found["Volumes"] else set()
-    until_s = time.monotonic() + _IN_USE_TIMEOUT_S
-    for volume in sorted(found["Volumes"], key=lambda each: (each["Name"], each["Pyswarm"]["Hostname"])):
-        shown = f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
-        if what := _kept_as(volume):
-            warn(None, [f"{what} stays: 'pyswarm volume rm {shown}' deletes it"])
-            continue
-        emit_lines([f"Removing volume {shown}"])
-        try:
-            _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in nodes)
-        except DaemonError as exc:
-            errors.append(f"Failed to remove volume {shown}: {exc.prefix}{exc}{_hint(exc, volume)}")
-    return errors
-
-
-def _kept_as(volume: Volume) -> str:
-    """What a volume is that may be the last copy of something; empty for any other."""
-    if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
-        return "the data that a restore has replaced"
-    # Docker Compose never deletes a bind mount's files, so scripts rely on that.
-    if directory := (volume.get("Labels") or {}).get(SOURCE_LABEL):
-        return f"the data of the directory {directory}"
-    # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
-    found = re.search(r"-(unsent|standby)(-\d+)?$", volume["Name"])
-    if found is None or "Settings" in volume["Pyswarm"]:
-        return ""
-    return "the data that a failover has left behind" if found[1] == "unsent" else "the standby of a lost volume"
-
-
-def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:
-    """``give_up`` is for the volume of a removed node. Its standby and its last backup stay."""
-    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1", **({"force": "1"} if give_up else {})}
-    while True:
-        try:
-            warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", **query))
-            return
-        except DaemonError as exc:
-            if exc.status == 404:
-                return  # an anonymous volume goes with its container
-            if exc.code not in (InUse.code, VolumeInUse.code) or time.monotonic() > until_s:
-                raise
-        time.sleep(_POLL_S)
-
-
-def _hint(error: DaemonError, volume: Volume) -> str:
-    """The daemon's advice is for ``volume rm``, as ``down`` has no such option."""
-    ref = f"{volume['Pyswarm']['NodeID']}/{volume['Name']}"
-    return f" ('pyswarm volume rm --force {ref}')" if "--force" in str(error) else ""

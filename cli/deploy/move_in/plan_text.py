@@ -221,8 +221,6 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         # Docker Compose copies these into the container.
         if not project.model.get(kind, {}).get(name, {}).get("file"):
             yield f"the file at {target} becomes a read-only mount"
-    if container.mounts.named or container.mounts.anonymous:
-        yield "'down -v' keeps the volumes that it brings along, and 'pyswarm volume rm' deletes them"
     for target in sorted({*container.mounts.anonymous, *container.mounts.of_image}):
         yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
 

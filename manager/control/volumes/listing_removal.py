@@ -35,6 +35,7 @@ from pyswarm.manager.control.filters import decode_filters
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes, prune_order
+from pyswarm.manager.control.volumes.of_stacks import selects_stack, with_recorded_labels, without_moved_out
 from pyswarm.manager.control.volumes.paths import require_unused
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
@@ -81,11 +82,13 @@ class VolumeControl:
         wanted = decode_filters(request.filters)
         check_filters(wanted)
         found, nodes, answers = await self._ask(request.node, request.name)
-        passing = with_protection(self._store.view, [volume for volume in found if passes(volume, wanted)])
-        return list_reply(
-            with_standbys(self._store.view, passing, timestamp(self._clock.now())),
-            _left_out(self._store.view, nodes, answers),
-        )
+        passing = [volume for volume in found if passes(volume, wanted)]
+        warnings = _left_out(self._store.view, nodes, answers)
+        if selects_stack(wanted):
+            passing, unanswered = await without_moved_out(self._store.view, self._queries, passing, answers.failed)
+            warnings += unanswered
+        passing = with_protection(self._store.view, passing)
+        return list_reply(with_standbys(self._store.view, passing, timestamp(self._clock.now())), warnings)
 
     async def named(self, name: str) -> list[VolumeInfo]:
         """The volumes of a name, including those that the caller may not see."""
@@ -121,9 +124,7 @@ class VolumeControl:
                 claims = _claims(view, node_id, volume.name)
                 stored = view.volumes.get(volume_id(node_id, volume.name))
                 shown = replace(volume, node_id=node_id, hostname=hostname, claims=claims, stored=stored)
-                if stored is not None and stored.spec.image_mount is not None:
-                    # An engine cannot add labels, so a volume that was adopted has them only in its record.
-                    shown = replace(shown, labels={**stored.spec.labels, **shown.labels})
+                shown = with_recorded_labels(shown, node)
                 if stored is not None and stored.restore is RestoreState.FAILED:
                     shown = replace(shown, usage=VolumeUsage(problem=restore_problem(stored, hostname)))
                 elif stored is not None and stored.removed_node is not None:

@@ -95,10 +95,15 @@ def _possible_users(view: View, volume: Volume) -> Iterator[Service]:
 
 def is_used_by_compose(volume: Volume, uses: Mapping[str, ForeignUse]) -> bool:
     """Whether a node reports that the volume's own project has mounted the volume with Docker Compose."""
-    use = uses.get(volume.spec.name, ForeignUse())
-    if volume.spec.image_mount is not None and not use.containers:
-        return False  # Docker Compose finds an anonymous volume only through its container
-    return any(is_of_project(volume, project) for project in use.compose_projects)
+    projects = compose_projects_of(volume, uses.get(volume.spec.name, ForeignUse()))
+    return any(is_of_project(volume, project) for project in projects)
+
+
+def compose_projects_of(record: Volume | None, use: ForeignUse) -> tuple[str, ...]:
+    """Returns the projects of Docker Compose that have mounted a volume, and would find it again."""
+    if record is not None and record.spec.image_mount is not None and not use.containers:
+        return ()  # Docker Compose finds an anonymous volume only through its container
+    return use.compose_projects
 
 
 def record_to_release(view: View, data: NodeData) -> Volume | None:

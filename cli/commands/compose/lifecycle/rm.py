@@ -10,19 +10,20 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import remove_services, swarm_if_admin
-from pyswarm.cli.commands.compose.down import remove_volumes
 from pyswarm.cli.commands.compose.ps import container_state
 from pyswarm.cli.commands.compose.targets import Targets, services_argument, targets
 from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.deploy.stopping import stop_services
+from pyswarm.cli.deploy.storage.removal import remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit_lines, fail_with, note
 from pyswarm.cli.specs.schedule import is_scheduled
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.docker.escaped_braces import unescaped
-from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL
+from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
 from pyswarm.common.text import escaped
+from pyswarm.common.types.volume import is_anonymous
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -56,7 +57,7 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
         return
     fail_with(remove_services(client, [snapshot.services[name] for name in names]))
     if prefixes := tuple(prefix for name in names for prefix in anonymous.get(name, ())):
-        fail_with(remove_volumes(client, found.project, prefixes))
+        fail_with(remove_volumes(client, found.project, prefixes=prefixes))
 
 
 def _is_over(snapshot: Snapshot, name: str) -> bool:
@@ -85,7 +86,9 @@ def _anonymous(found: Targets, service: Service) -> Iterator[str]:
     for mount in (mount for spec in specs for mount in spec["ContainerSpec"].get("Mounts", ())):
         place = f"{found.key_of(service)} {unescaped(mount['Target'])}"
         own = derived_name(found.project, place, max_chars=MAX_VOLUME_NAME_CHARS)
-        if mount.get("Source", "").startswith(f"{own}."):
+        source, labels = mount.get("Source", ""), mount.get("VolumeOptions", {}).get("Labels", {})
+        if source.startswith(f"{own}."):
             yield f"{own}."
-        elif IMAGE_VOLUME_LABEL in mount.get("VolumeOptions", {}).get("Labels", {}):
-            yield mount["Source"]
+        elif IMAGE_VOLUME_LABEL in labels or (STACK_LABEL in labels and is_anonymous(source, {})):
+            # An anonymous volume that has moved in keeps the name that the engine gave it.
+            yield source

@@ -1,0 +1,123 @@
+"""Removes a project's volumes, for ``compose down -v`` and ``compose rm -v``.
+
+The managers list the project's volumes, with those that have moved in and without those that have moved out. These
+volumes stay all the same:
+
+1. A volume that the project calls external, even if the project has once created it.
+2. A volume of Docker Compose while the project is not the swarm's, as after a move that has failed.
+3. The volume of a ``./directory``. Docker Compose never deletes a bind mount's files, so scripts rely on that.
+4. What a restore or a failover has left behind, which may be the last copy of some data.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Collection, Iterable
+from http import HTTPStatus
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.stack_objects import filters_of
+from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
+from pyswarm.cli.composefile.project.model import Project
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.shared.output import emit_lines, warn
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.ownership import is_volume_of_compose
+from pyswarm.common.errors import InUse, VolumeInUse
+from pyswarm.common.types.replacement import KEPT_INFIX
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service, Volume
+
+#: How long hosts may take to remove the containers of tasks that have ended.
+_IN_USE_TIMEOUT_S = 30.0
+_POLL_S = 0.5
+
+
+def external_volumes(project: Project | None, services: Iterable[Service]) -> set[str]:
+    """Returns the names of the volumes that are external in the files, or were so when the services were
+    deployed. The mount of an external volume lacks the stack's label."""
+    labelled: set[str] = set()
+    unlabelled: set[str] = set()
+    for service in services:
+        for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+            has_label = STACK_LABEL in (mount.get("VolumeOptions", {}).get("Labels") or {})
+            (labelled if has_label else unlabelled).add(mount.get("Source", ""))
+    declared = project.model.get("volumes", {}).values() if project is not None else ()
+    return {volume["name"] for volume in declared if volume.get("external")} | (unlabelled - labelled)
+
+
+def remove_volumes(
+    client: Client,
+    project: str,
+    *,
+    prefixes: tuple[str, ...] = ("",),
+    external: Collection[str] = (),
+    is_in_swarm: bool = True,
+) -> list[str]:
+    """Removes the project's volumes whose names begin with one of the ``prefixes``, and returns the errors.
+
+    ``is_in_swarm`` says whether the project had services until now, or has finished its move into the swarm.
+    """
+    found = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))
+    volumes = [
+        volume
+        for volume in found["Volumes"]
+        if volume["Name"].startswith(prefixes) and volume["Name"] not in external
+    ]
+    errors = [f"Volumes may be left: {warning}" for warning in found.get("Warnings") or ()]
+    node_ids = {node["ID"] for node in client.get("/nodes")} if volumes else set()
+    until_s = time.monotonic() + _IN_USE_TIMEOUT_S
+    for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
+        shown = f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
+        if what := _kept_as(volume, is_in_swarm=is_in_swarm):
+            warn(None, [f"{what} stays: 'pyswarm volume rm {shown}' deletes it"])
+            continue
+        emit_lines([f"Removing volume {shown}"])
+        try:
+            _remove_volume(client, volume, until_s, give_up=volume["Pyswarm"]["NodeID"] not in node_ids)
+        except DaemonError as exc:
+            errors.append(f"Failed to remove volume {shown}: {exc.prefix}{exc}{_hint(exc, volume)}")
+    return errors
+
+
+def _kept_as(volume: Volume, *, is_in_swarm: bool) -> str:
+    """Describes a volume that stays by the rules 2 to 4. Returns an empty text for any other volume."""
+    labels = volume.get("Labels") or {}
+    if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
+        return "the data that a restore has replaced"
+    if directory := labels.get(SOURCE_LABEL):
+        return f"the data of the directory {directory}"
+    if not is_in_swarm and is_volume_of_compose(volume["Name"], labels):
+        return "the volume that Docker Compose has made"
+    # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
+    found = re.search(r"-(unsent|standby)(-\d+)?$", volume["Name"])
+    if found is None or "Settings" in volume["Pyswarm"]:
+        return ""
+    return "the data that a failover has left behind" if found[1] == "unsent" else "the standby of a lost volume"
+
+
+def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:
+    """Removes a volume once no container uses it. ``give_up`` is for the volume of a removed node, whose standby
+    and last backup stay."""
+    query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1", **({"force": "1"} if give_up else {})}
+    while True:
+        try:
+            warn(client.delete(f"/pyswarm/volumes/{quote(volume['Name'], safe='')}", **query))
+            return
+        except DaemonError as exc:
+            if exc.status == HTTPStatus.NOT_FOUND:
+                return  # an anonymous volume goes with its container
+            if exc.code not in (InUse.code, VolumeInUse.code) or time.monotonic() > until_s:
+                raise
+        time.sleep(_POLL_S)
+
+
+def _hint(error: DaemonError, volume: Volume) -> str:
+    """Returns the ``volume rm`` for a daemon that advises ``--force``, as ``down`` has no such option."""
+    ref = f"{volume['Pyswarm']['NodeID']}/{volume['Name']}"
+    return f" ('pyswarm volume rm --force {ref}')" if "--force" in str(error) else ""

@@ -1,0 +1,66 @@
+"""Decides which of the listed volumes are a stack's. ``compose down -v`` removes those.
+
+1. A volume that the swarm has created has the stack's label on its engine.
+2. An engine cannot add labels, so a volume that was there before the stack has the label only in its record. The
+   list shows that label too, unless the node's release cannot tell whether rule 3 applies.
+3. A filter for a stack's label does not select a volume that has moved out to Docker Compose, although its engine
+   may still have the label.
+"""
+
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import replace
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Node, VolumeInfo
+from pyswarm.common.types.volume import ForeignUse
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.control.asked_nodes import left_out
+from pyswarm.manager.control.volumes.filters import Filters
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.moved_out import compose_projects_of, reports_foreign_use
+from pyswarm.proto.queries import FOREIGN_USE
+
+
+def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
+    """Returns the volume with those labels of its record that its engine lacks."""
+    if volume.stored is None:
+        return volume
+    spec = volume.stored.spec
+    if spec.image_mount is not None:
+        return replace(volume, labels={**spec.labels, **volume.labels})
+    if STACK_LABEL in spec.labels and reports_foreign_use(node):
+        return replace(volume, labels={STACK_LABEL: spec.labels[STACK_LABEL], **volume.labels})
+    return volume
+
+
+def selects_stack(wanted: Filters) -> bool:
+    """Returns whether the filters ask for the volumes of one stack."""
+    return any(label.startswith(f"{STACK_LABEL}=") for label in wanted.get("label", ()))
+
+
+async def without_moved_out(
+    view: View, queries: QueryBroker, volumes: Sequence[VolumeInfo], silent_ids: Collection[str]
+) -> tuple[list[VolumeInfo], list[str]]:
+    """Returns the volumes of a stack without those that have moved out, and a warning for each node that has not
+    said which those are. All volumes in question on such a node are left out.
+
+    The nodes ``silent_ids`` have not listed their volumes, so they are not asked again.
+    """
+    names_by_node: dict[str, list[str]] = {}
+    for volume in volumes:
+        if volume.claims or volume.node_id in silent_ids:
+            continue
+        if (node := view.nodes.get(volume.node_id)) is not None and reports_foreign_use(node):
+            names_by_node.setdefault(volume.node_id, []).append(volume.name)
+    answers = await queries.ask_all(FOREIGN_USE, names_by_node)
+    remaining = []
+    for volume in volumes:
+        if volume.name in names_by_node.get(volume.node_id, ()):
+            if volume.node_id in answers.failed:
+                continue
+            use = answers.replies[volume.node_id].get(volume.name, ForeignUse())
+            if volume.labels[STACK_LABEL] in compose_projects_of(volume.stored, use):
+                continue
+        remaining.append(volume)
+    return remaining, left_out({node_id: view.nodes.find(node_id) for node_id in names_by_node}, answers)

@@ -1,0 +1,127 @@
+"""On a simulated swarm: ``compose down -v`` removes what Docker Compose would remove, and nothing else."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+from support.simulated.host import Directory, Host
+from support.simulated.world import PROJECT, World, simulated_swarm
+
+from pyswarm.common.compatibility.node_formats import with_format
+from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
+from pyswarm.common.errors import Unavailable
+from pyswarm.common.types import NodeDescription
+from pyswarm.common.types.volume import ForeignUse
+
+NAME = f"{PROJECT}_data"
+EXTERNAL = {"name": NAME, "external": True}
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with simulated_swarm(tmp_path, 1, mock.Mock()) as made:
+        yield made
+
+
+def run(world: World, command: str, *, is_ok: bool = True) -> str:
+    outcome = world.pyswarm(*command.split())
+    assert outcome.is_ok is is_ok, outcome.output
+    world.wait(5)
+    return outcome.output
+
+
+def write_project(world: World, declaration: dict[str, Any]) -> None:
+    service = {"image": "db", "pull_policy": "never", "volumes": ["data:/data"]}
+    world.write_project({"db": service}, {"data": declaration})
+
+
+def up(world: World, *, is_made_by_compose: bool, declaration: dict[str, Any] | None = None) -> Host:
+    """Deploys the project, and returns the host of its volume."""
+    if is_made_by_compose:
+        labels = {COMPOSE_PROJECT_LABEL: PROJECT}
+        world.hosts[1].volumes[NAME] = Directory(data=(1,), labels=labels, is_foreign=True)
+    write_project(world, declaration or {})
+    run(world, "compose up -d")
+    (host,) = (host for host in world.hosts if host.users(NAME))
+    return host
+
+
+both_makers = pytest.mark.parametrize("is_made_by_compose", [True, False], ids=["moved in", "made by the swarm"])
+
+
+@both_makers
+def test_a_volume_of_the_project_is_removed(world: World, is_made_by_compose: bool) -> None:
+    host = up(world, is_made_by_compose=is_made_by_compose)
+    assert f"Removing volume {host.name}/{NAME}" in run(world, "compose down -v")
+    assert NAME not in host.volumes
+    assert not world.store.view.volumes
+
+
+def test_an_external_volume_stays(world: World) -> None:
+    host = up(world, is_made_by_compose=True, declaration=EXTERNAL)
+    assert NAME not in run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
+@both_makers
+@pytest.mark.parametrize(
+    "commands",
+    [["compose down -v"], ["compose up -d", f"compose -p {PROJECT} down -v"]],
+    ids=["files", "no files"],
+)
+def test_a_volume_that_has_become_external_stays(
+    world: World, is_made_by_compose: bool, commands: list[str]
+) -> None:
+    host = up(world, is_made_by_compose=is_made_by_compose)
+    write_project(world, EXTERNAL)
+    for command in commands:
+        run(world, command)
+    assert NAME in host.volumes
+
+
+def test_a_project_with_invalid_files_is_removed_too(world: World) -> None:
+    host = up(world, is_made_by_compose=False)
+    write_project(world, {"no such key": True})
+    run(world, "compose down -v")
+    assert NAME not in host.volumes
+
+
+@both_makers
+@pytest.mark.parametrize("delay_s", [0, 70], ids=["at once", "without its record"])
+def test_a_volume_that_has_moved_out_stays(world: World, is_made_by_compose: bool, delay_s: int) -> None:
+    host = up(world, is_made_by_compose=is_made_by_compose)
+    run(world, "compose down")
+    host.volumes[NAME].foreign_use = ForeignUse(compose_projects=(PROJECT,))
+    world.wait(delay_s)
+    assert NAME not in run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
+def test_nothing_is_removed_from_a_host_that_does_not_say_what_has_moved_out(world: World) -> None:
+    host = up(world, is_made_by_compose=False)
+    with mock.patch.object(host, "foreign_use", side_effect=Unavailable("the engine does not answer")):
+        said = run(world, "compose down -v", is_ok=False)
+    assert f"Volumes may be left: node {host.name} is left out" in said
+    assert NAME in host.volumes
+
+
+def test_a_host_of_an_earlier_release_keeps_the_volumes_that_have_moved_in(world: World) -> None:
+    host = up(world, is_made_by_compose=True)
+    node = world.store.view.nodes.find(host.node_id)
+    earlier = replace(node, description=with_format(NodeDescription(hostname=host.name), 5))
+    world.run(world.store.update(lambda tx: tx.update(earlier)))
+    run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
+def test_the_volume_of_docker_compose_stays_after_a_failed_move(world: World) -> None:
+    host = up(world, is_made_by_compose=True)
+    # A failed move leaves the same: the volume's record, but no service and no record of the move.
+    run(world, "compose down")
+    said = run(world, "compose down -v")
+    assert NAME in host.volumes
+    run(world, said.partition("stays: 'pyswarm ")[2].partition("'")[0])
+    assert NAME not in host.volumes
