@@ -99,7 +99,7 @@ def _undo_move(client: Client, name: str, move: Move, timeout_s: int | None, *, 
     """The old containers of an interrupted move lack their networks and restart policies, so nothing else would
     make them run again. Returns False if none of them is left, or their data is outdated."""
     from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
-    from pyswarm.cli.deploy.move_in.way_back import go_back, has_left
+    from pyswarm.cli.deploy.move_in.old_project.way_back import go_back, has_left
 
     if swarm_if_admin(client) is None:
         raise CliError(f"the move of {name} from Docker Compose is not finished, and only an admin can undo it")

@@ -16,15 +16,15 @@ from pyswarm.cli.commands.compose.selection import Selection, checked_project, p
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.move_in.backup import back_up
-from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.guard import LeftBridge, query_of, remove_bridges, require_vacated, silent_hosts
-from pyswarm.cli.deploy.move_in.old_project import OldProject
-from pyswarm.cli.deploy.move_in.plan import MovePlan, plan_move, prepare
-from pyswarm.cli.deploy.move_in.plan_text import KEPT_DATA_HEADING, difference_lines, plan_lines, section
+from pyswarm.cli.deploy.move_in.old_project.bridges import SharedBridges
+from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
+from pyswarm.cli.deploy.move_in.old_project.way_back import go_back
+from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, plan_move, prepare
+from pyswarm.cli.deploy.move_in.plan.text import KEPT_DATA_HEADING, difference_lines, plan_lines, section
 from pyswarm.cli.deploy.move_in.record import Move, load_move, save_move, unfinished_move, with_record
-from pyswarm.cli.deploy.move_in.server_paths import live_spellings, with_live_paths
-from pyswarm.cli.deploy.move_in.survey import FoundProject, find_project
-from pyswarm.cli.deploy.move_in.way_back import go_back
+from pyswarm.cli.deploy.move_in.survey.find import FoundProject, find_project
+from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings, with_live_paths
 from pyswarm.cli.deploy.plan import Planner
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed

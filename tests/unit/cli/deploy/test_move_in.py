@@ -13,7 +13,7 @@ from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
-from pyswarm.cli.deploy.move_in.way_back import has_left
+from pyswarm.cli.deploy.move_in.old_project.way_back import has_left
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
     COMPOSE_SERVICE_LABEL,

@@ -11,18 +11,18 @@ from support.project_files import in_shop, loaded, web  # noqa: F401 - a fixture
 
 from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in.images import Pin
 from pyswarm.cli.deploy.move_in.kept_settings import find_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import MatchedMounts
-from pyswarm.cli.deploy.move_in.names import find_aliases
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
-from pyswarm.cli.deploy.move_in.old_project import remember_container
-from pyswarm.cli.deploy.move_in.plan import MovePlan
-from pyswarm.cli.deploy.move_in.plan_text import difference_lines
+from pyswarm.cli.deploy.move_in.old_project.containers import remember_container
+from pyswarm.cli.deploy.move_in.plan.images import Pin
+from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan
+from pyswarm.cli.deploy.move_in.plan.text import difference_lines
 from pyswarm.cli.deploy.move_in.record import Move, decode_move, with_record
-from pyswarm.cli.deploy.move_in.server_paths import live_spellings
-from pyswarm.cli.deploy.move_in.survey import FoundProject
-from pyswarm.cli.deploy.move_in.variables import differing_variables
+from pyswarm.cli.deploy.move_in.survey.find import FoundProject
+from pyswarm.cli.deploy.move_in.survey.names import find_aliases
+from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings
+from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
 from pyswarm.cli.deploy.one_off.job import Job, with_job
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignMount

@@ -9,12 +9,12 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in.bridges import require_replaceable
 from pyswarm.cli.deploy.move_in.guard import query_of, require_no_writers
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
-from pyswarm.cli.deploy.move_in.images import Pin, choose_pin, name_images, spread_image, with_pins
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, requested_ports
-from pyswarm.cli.deploy.move_in.survey import FoundProject
+from pyswarm.cli.deploy.move_in.old_project.bridges import require_replaceable
+from pyswarm.cli.deploy.move_in.plan.images import Pin, choose_pin, name_images, spread_image, with_pins
+from pyswarm.cli.deploy.move_in.survey.find import FoundProject
 from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache, volume_ref
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver

@@ -21,10 +21,10 @@ from pyswarm.cli.composefile.cluster.mounts.declared import Declared
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.mounts import RelativeMount, client_paths, declared_by, portable_of
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command
 from pyswarm.cli.deploy.move_in.record import Move
+from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import ForeignHost
 from pyswarm.common.text import abridged

@@ -1,4 +1,4 @@
-"""Finds a project of Docker Compose on the hosts, and compares it with the files. Changes nothing."""
+"""Finds the containers of a project, checks that it can move in, and makes the record of its move."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from http import HTTPStatus
@@ -7,18 +7,18 @@ from typing import Any, NamedTuple
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed, swarm_if_admin
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in.bridges import external_bridges
-from pyswarm.cli.deploy.move_in.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED, silent_hosts
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine, foreign_hosts
 from pyswarm.cli.deploy.move_in.kept_settings import find_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import file_references, match_mounts
-from pyswarm.cli.deploy.move_in.names import find_aliases
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command, is_of_compose_1
-from pyswarm.cli.deploy.move_in.old_project import remember_bridge, remember_container
+from pyswarm.cli.deploy.move_in.old_project.bridges import external_bridges
+from pyswarm.cli.deploy.move_in.old_project.containers import remember_bridge, remember_container
 from pyswarm.cli.deploy.move_in.record import Move, load_move
-from pyswarm.cli.deploy.move_in.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
-from pyswarm.cli.deploy.move_in.variables import differing_variables
+from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
+from pyswarm.cli.deploy.move_in.survey.names import find_aliases
+from pyswarm.cli.deploy.move_in.survey.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
+from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (

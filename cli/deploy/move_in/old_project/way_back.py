@@ -6,10 +6,10 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.move_in.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
-from pyswarm.cli.deploy.move_in.old_project import OldProject
+from pyswarm.cli.deploy.move_in.old_project.bridges import SharedBridges
+from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
 from pyswarm.cli.deploy.move_in.record import Move, forget_move
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import has_ended

@@ -16,11 +16,11 @@ from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.move_in.guard import MAX_NAMED
 from pyswarm.cli.deploy.move_in.mounts import file_references, portable_of
-from pyswarm.cli.deploy.move_in.names import lost_names
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer
-from pyswarm.cli.deploy.move_in.plan import MovePlan, leading_containers
-from pyswarm.cli.deploy.move_in.replacement import loses_mac_address, network_owner_id
-from pyswarm.cli.deploy.move_in.variables import edited_keys, variables_of_new_image
+from pyswarm.cli.deploy.move_in.old_project.replacement import loses_mac_address, network_owner_id
+from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, leading_containers
+from pyswarm.cli.deploy.move_in.survey.names import lost_names
+from pyswarm.cli.deploy.move_in.survey.variables import edited_keys, variables_of_new_image
 from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import is_anonymous

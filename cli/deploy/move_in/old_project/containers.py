@@ -11,8 +11,12 @@ from urllib.parse import quote
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
+from pyswarm.cli.deploy.move_in.old_project.replacement import (
+    loses_mac_address,
+    network_owner_id,
+    replacement_request,
+)
 from pyswarm.cli.deploy.move_in.record import Move, OldContainer
-from pyswarm.cli.deploy.move_in.replacement import loses_mac_address, network_owner_id, replacement_request
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL

@@ -14,9 +14,9 @@ from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
-from pyswarm.cli.deploy.move_in.old_project import endpoint_config
+from pyswarm.cli.deploy.move_in.old_project.containers import endpoint_config
+from pyswarm.cli.deploy.move_in.old_project.replacement import can_reconnect_with_mac
 from pyswarm.cli.deploy.move_in.record import Move
-from pyswarm.cli.deploy.move_in.replacement import can_reconnect_with_mac
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignNetwork

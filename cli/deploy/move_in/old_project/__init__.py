@@ -1,0 +1,1 @@
+"""Stops the containers of Docker Compose and replaces their bridges, and restores both if the move fails."""

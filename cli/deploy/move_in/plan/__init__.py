@@ -1,0 +1,1 @@
+"""Plans a move, and writes the plan that the user confirms."""

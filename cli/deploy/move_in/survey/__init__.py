@@ -1,0 +1,1 @@
+"""Finds a project of Docker Compose on the hosts, and compares it with the files. Changes nothing."""
