@@ -12,6 +12,7 @@ from pyswarm.common.types import Node, Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import (
     ExceededPause,
+    ImageMount,
     Obstacle,
     OutdatedCopy,
     RemovedNode,
@@ -47,6 +48,7 @@ OF_THE_VOLUME = {
     "replacement": Replacement(at=datetime(2026, 1, 1, tzinfo=UTC)),
     "outdated": (OutdatedCopy(node_id="n4"),),
     "last_used_on": "n0",
+    "declared_at": (ImageMount(service_name="db", target="/data"),),
     "retention_waits_until": datetime(2026, 1, 2, tzinfo=UTC),
 }
 CLAIM = VolumeClaim(service_name="db", slot=1)
