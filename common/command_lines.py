@@ -1,0 +1,85 @@
+"""Spells the commands that messages suggest, so that a user can paste them into a shell. Pure.
+
+    command_line("pyswarm volume update", ref, option("--size", size))
+    f"delete it with {quoted_command('pyswarm volume rm', ref)}"
+
+The rules:
+
+- The first argument has the fixed words of the command. It never contains a value.
+- Every further text is one operand, whatever characters it has. An option after the fixed words is an ``option``.
+- If an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
+- Inside a sentence, a command stands in a kind of quotes that the command itself does not contain.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+#: The characters that a shell interprets between double quotes.
+_SPECIAL_IN_DOUBLE_QUOTES = re.compile(r'["$`\\!]')
+
+
+@dataclass(frozen=True)
+class Option:
+    """An option of a command. As a text, it is spelled for a shell, for a message that says what to add."""
+
+    name: str
+    value: str | None
+
+    def __str__(self) -> str:
+        return " ".join(map(_shell_word, _words([self])))
+
+
+def option(name: str, value: str | None = None) -> Option:
+    """Returns an option with its value, or a switch if there is no value."""
+    return Option(name, value)
+
+
+def command_line(fixed_words: str, *arguments: str | Option) -> str:
+    """Returns a command as it is typed into a shell."""
+    return " ".join([fixed_words, *map(_shell_word, _words(arguments))])
+
+
+def quoted_command(fixed_words: str, *arguments: str | Option) -> str:
+    """Returns a command in quotes, for use inside a sentence. Its arguments have double quotes if they need any,
+    so that the command can stand in single quotes like all others."""
+    return in_quotes(" ".join([fixed_words, *map(_double_quoted_word, _words(arguments))]))
+
+
+def in_quotes(line: str) -> str:
+    """Returns the result of ``command_line`` in quotes that a reader cannot mistake for those of an argument."""
+    for mark in ("'", '"', "`"):
+        if mark not in line:
+            return f"{mark}{line}{mark}"
+    return f"\u201c{line}\u201d"
+
+
+def _words(arguments: Iterable[str | Option]) -> list[str]:
+    """Returns the words that the program is to receive."""
+    words = []
+    last_operands: list[str] = []
+    for argument in arguments:
+        if isinstance(argument, Option):
+            words.append(argument.name)
+            if argument.value is not None:
+                words.append(argument.value)
+        elif last_operands or (argument.startswith("-") and argument != "-"):
+            last_operands.append(argument)
+        else:
+            words.append(argument)
+    return [*words, "--", *last_operands] if last_operands else words
+
+
+def _shell_word(text: str) -> str:
+    """Returns the text as one word of a shell."""
+    # "ann's" is easier to read than shlex's 'ann'"'"'s'.
+    return _double_quoted_word(text) if "'" in text else shlex.quote(text)
+
+
+def _double_quoted_word(text: str) -> str:
+    """Returns the text as one word of a shell, in double quotes if it needs quotes and these protect it."""
+    word = shlex.quote(text)
+    if word == text or _SPECIAL_IN_DOUBLE_QUOTES.search(text):
+        return word
+    return f'"{text}"'
