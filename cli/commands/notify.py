@@ -146,10 +146,10 @@ def silence(client: Client, duration_ns: int) -> None:
     """
     if duration_ns < 0:
         raise UsageError("DURATION must not be negative")
-    set_silence(client, math.ceil(duration_ns / 1e9))
+    client.post(f"{_PATH}/silence", {"Seconds": math.ceil(duration_ns / 1e9)})
     emit("Problems are not announced for that time." if duration_ns else "Problems are announced again.")
 
 
-def set_silence(client: Client, duration_s: int) -> None:
-    """Has no problem announced for this time from now, in place of an earlier silence."""
-    client.post(f"{_PATH}/silence", {"Seconds": duration_s})
+def silence_reboot(client: Client, node_id: str, duration_s: int) -> None:
+    """Holds back the problems that a node's reboot causes. Managers of release 0.5 hold back all problems."""
+    client.post(f"{_PATH}/silence", {"Seconds": duration_s}, reboot=node_id)

@@ -59,6 +59,11 @@ class Hosts:
         self.in_parallel(reached, lambda host: found.update({host: examine(host)}))
         self.facts = {host: found[host] for host in reached if host in found}
 
+    def examine_again(self, host: SshHost) -> Facts:
+        """Returns the current facts of a host that was examined before."""
+        self.facts[host] = examine(host)
+        return self.facts[host]
+
     def fail(self, host: SshHost, problems: Iterable[str]) -> None:
         """Reports a host's problems, if it has any."""
         for problem in problems:

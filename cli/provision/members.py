@@ -25,7 +25,7 @@ def unlock_key(client: Client, timeout_s: float) -> str:
     The managers know it too. Asking makes sure that the user can unlock them if this command is interrupted.
     """
     is_locked = client.get("/info")["Swarm"]["LocalNodeState"] == "locked"
-    if not is_locked and not client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
+    if not is_locked and not _has_autolock(client):
         return ""
     key = read_unlock_key()
     if not key:
@@ -33,9 +33,22 @@ def unlock_key(client: Client, timeout_s: float) -> str:
     if is_locked:
         client.post("/swarm/unlock", {"UnlockKey": key})
         health.wait_while(lambda: client.get("/info")["Swarm"]["Error"], timeout_s)
-    elif not hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode()):
+    elif not _is_unlock_key(client, key):
         raise CliError("nothing was changed, because that is not the swarm's unlock key")
     return key
+
+
+def can_unlock(client: Client, key: str) -> bool:
+    """Whether a manager that restarts now needs no key, or can be unlocked with this key."""
+    return not _has_autolock(client) or _is_unlock_key(client, key)
+
+
+def _has_autolock(client: Client) -> bool:
+    return bool(client.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"])
+
+
+def _is_unlock_key(client: Client, key: str) -> bool:
+    return hmac.compare_digest(key.encode(), client.get("/swarm/unlockkey")["UnlockKey"].encode())
 
 
 def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:

@@ -15,15 +15,15 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import RETRY_TIMEOUT_S, asked_again
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.node.update import change_node
-from pyswarm.cli.commands.notify import set_silence
+from pyswarm.cli.commands.notify import silence_reboot
 from pyswarm.cli.commands.swarm.rebalance import even_out
-from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
+from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.provision import reboot_plan
 from pyswarm.cli.provision.checks import hostnames, ssh_destination, why_disconnected, why_unhealthy
-from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.health import wait_while
 from pyswarm.cli.provision.hosts import Hosts, report
-from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
+from pyswarm.cli.provision.members import known_destinations, unlock, unlock_key
+from pyswarm.cli.provision.reboot_checks import RebootChecks
 from pyswarm.cli.shared.errors import CliError, Detached, Unsupported, UsageError
 from pyswarm.cli.shared.output import emit, note
 from pyswarm.cli.shared.signals import signals_as_ctrl_c
@@ -53,7 +53,7 @@ _LAST_SILENCE_S = 5
 @command("reboot", "pyswarm node reboot h2\npyswarm node reboot --all\npyswarm node reboot admin@192.0.2.2")
 @click.argument("refs", metavar="[NODE | [USER@]HOST[:PORT]]...", nargs=-1)
 @click.option("-a", "--all", "everything", is_flag=True, help="Reboot all nodes")
-@click.option("-f", "--force", is_flag=True, help="Do not ask before a reboot that loses the quorum")
+@click.option("-f", "--force", is_flag=True, help="Do not ask at the start if a reboot will lose the quorum")
 @click.option(
     "--timeout",
     type=ParsedType("duration", parse_duration),
@@ -66,8 +66,8 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
     """Reboot hosts over SSH, one at a time.
 
     A host's DNS records and tasks leave first. A volume moves to its standby; other tasks with data stop last, and
-    wait for their host. The next host follows once the swarm is as healthy as before. For a swarm with autolock,
-    the unlock key is read from the terminal or from standard input.
+    wait for their host. The next host follows once the swarm is as healthy as before. The quorum is checked again
+    before each reboot. For a swarm with autolock, the unlock key is read from the terminal or from standard input.
     """
     if everything == bool(refs):
         raise UsageError("name the nodes to reboot, or use --all")
@@ -77,14 +77,11 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
     client.host.announce()
     destinations = known_destinations(nodes, "node reboot") if everything else _destinations(refs, nodes)
     with closing(Hosts(destinations)) as hosts:
-        by_node = examine_members(hosts, nodes, partial(_obstacles, _local_node_id(client)))
-        if needed := reboot_plan.needed_for_quorum([node for node in nodes if node["ID"] in by_node], nodes):
-            emit(escaped(f"The reboot of {needed} loses the quorum: until the host is back, nothing is repaired."))
-            if not force and not is_confirmed(client):
-                raise CliError("nothing was rebooted")
+        checks = RebootChecks(client, hosts, key)
+        by_node = checks.check_all(nodes, force=force)
         managers = [by_node[n["ID"]] for n in nodes if n["ID"] in by_node and n.get("ManagerStatus")]
         with signals_as_ctrl_c():
-            _reboot_all(client, by_node, managers, key, timeout_s)
+            _reboot_all(client, by_node, managers, checks, timeout_s)
     emit(escaped(f"Rebooted {hostnames([node for node in nodes if node['ID'] in by_node])}."))
     even_out(client)
 
@@ -95,18 +92,12 @@ def _destinations(refs: Sequence[str], nodes: Sequence[Node]) -> list[str]:
     return list(dict.fromkeys(known.get(ref) or ref for ref in refs))
 
 
-def _local_node_id(client: Client) -> str:
-    return "" if client.host.endpoint.is_remote else str(client.get("/info")["Swarm"]["NodeID"])
-
-
-def _obstacles(local_node_id: str, facts: Facts) -> list[str]:
-    if local_node_id and facts.node_id == local_node_id:
-        return ["this command runs there, and would end with it: run it on your own machine or another manager"]
-    return [] if facts.has_systemd else ["it does not run systemd: drain it, and reboot it yourself"]
-
-
 def _reboot_all(
-    client: Client, by_node: dict[str, SshHost], managers: Sequence[SshHost], key: str, timeout_s: float
+    client: Client,
+    by_node: dict[str, SshHost],
+    managers: Sequence[SshHost],
+    checks: RebootChecks,
+    timeout_s: float,
 ) -> None:
     remaining = dict(by_node)
     current: _Reboot | None = None
@@ -117,7 +108,7 @@ def _reboot_all(
             if not nodes:
                 raise CliError("the remaining nodes were removed")
             node = reboot_plan.next_node(nodes)
-            current = _Reboot(client, remaining[node["ID"]], node, key, timeout_s)
+            current = _Reboot(client, remaining[node["ID"]], node, checks, timeout_s)
             current.run(managers)
             del remaining[node["ID"]]
     except (CliError, Detached, KeyboardInterrupt) as exc:
@@ -132,12 +123,12 @@ def _reboot_all(
 class _Reboot:
     """The reboot of one host."""
 
-    def __init__(self, manager: Client, host: SshHost, node: Node, key: str, timeout_s: float) -> None:
+    def __init__(self, manager: Client, host: SshHost, node: Node, checks: RebootChecks, timeout_s: float) -> None:
         self._manager = manager
         self._host = host
         self._node = node
         self._node_id = node["ID"]
-        self._key = key
+        self._checks = checks
         self._timeout_s = timeout_s
         self._is_rebooted = False
 
@@ -148,6 +139,7 @@ class _Reboot:
     def run(self, managers: Sequence[SshHost]) -> None:
         """Returns once the swarm is as healthy as before. However it ends, the node gets its settings back, if
         need be through one of the ``managers``."""
+        self._checks.check_again(self._host, self._node_id)
         before, zones = self._health(), reboot_plan.zones_with(self._node_id, self._zones())
         if reboot_plan.is_marked(self._node):
             before = before._replace(missing_tasks=0)  # they may be missing because of the killed run
@@ -173,8 +165,9 @@ class _Reboot:
             raise
         finally:
             with suppress(CliError):  # then it ends by itself
+                # Managers of release 0.5 have only one silence, so the user's own has to be given back.
                 left_s = max(round(silent_until_s - time.time()), _LAST_SILENCE_S)
-                set_silence(self._manager, min(left_s, MAX_SILENCE_S))
+                silence_reboot(self._manager, self._node_id, min(left_s, MAX_SILENCE_S))
         if zones:
             self._wait(
                 "for its DNS records", lambda: reboot_plan.why_not_in_dns(self._node_id, self._zones(), zones)
@@ -227,8 +220,10 @@ class _Reboot:
 
     def _restart(self) -> None:
         self._silence(self._timeout_s)
-        report(self._host, "rebooting")
         self._host.check(f"touch {_BOOT_MARKER}")
+        # Minutes may have passed since the host's turn began.
+        self._checks.check_again(self._host, self._node_id)
+        report(self._host, "rebooting")
         self._is_rebooted = True
         try:
             code, lines = self._host.run("systemctl reboot")
@@ -245,7 +240,7 @@ class _Reboot:
             # Any other code comes from a shell that the shutdown has disturbed.
             if self._host.run(f"test -e {_BOOT_MARKER}").code != 1:
                 return "it has not shut down"
-            unlock(self._host, self._key)
+            unlock(self._host, self._checks.unlock_key)
             if reason := why_disconnected(self._host.client.get("/info")["Swarm"]):
                 return reason
             return why_unhealthy(self._manager.one("nodes", self._node_id))
@@ -274,7 +269,7 @@ class _Reboot:
 
     def _silence(self, duration_s: float) -> None:
         seconds = min(round(duration_s + RETRY_TIMEOUT_S), MAX_SILENCE_S)
-        self._if_supported(lambda: set_silence(self._manager, seconds))
+        self._if_supported(lambda: silence_reboot(self._manager, self._node_id, seconds))
 
     def _silent_until_s(self) -> float:
         """The end of the user's own silence."""

@@ -6,7 +6,6 @@ import re
 from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from pyswarm.cli.provision.checks import hostnames
 from pyswarm.cli.provision.plan import upgrade_order, why_quorum_needs
 from pyswarm.common.docker.labels import REBOOT_LABEL
 
@@ -64,12 +63,20 @@ def _set(spec: NodeSpec, availability: str, order: str) -> None:
     spec["Pyswarm"] = {**(spec.get("Pyswarm") or {}), "DrainOrder": order}
 
 
-def needed_for_quorum(chosen: Iterable[Node], nodes: Sequence[Node]) -> str:
-    """The names of the chosen managers without which the swarm has no quorum."""
-    are_few = sum(bool(node.get("ManagerStatus")) for node in nodes) < 3
-    return hostnames(
-        [n for n in chosen if n.get("ManagerStatus") and (are_few or why_quorum_needs(n["ID"], nodes))]
-    )
+def is_needed_for_quorum(node_id: str, nodes: Sequence[Node]) -> bool:
+    """Whether the node is a manager without which the swarm has no quorum."""
+    manager_ids = {node["ID"] for node in nodes if node.get("ManagerStatus")}
+    return node_id in manager_ids and (len(manager_ids) < 3 or bool(why_quorum_needs(node_id, nodes)))
+
+
+def why_quorum_forbids(node_id: str, nodes: Sequence[Node], accepted_ids: Collection[str]) -> str:
+    """Returns why the quorum forbids a node's reboot now, or nothing if the node may reboot.
+
+    ``accepted_ids`` are the nodes for whose reboots the user has accepted a loss of the quorum.
+    """
+    if node_id in accepted_ids or not is_needed_for_quorum(node_id, nodes):
+        return ""
+    return why_quorum_needs(node_id, nodes) or "its restart would lose the quorum, as there are fewer managers now"
 
 
 def standby_of(volume: Volume) -> str:

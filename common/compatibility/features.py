@@ -118,3 +118,5 @@ DECLARED_MOUNTS: Final = 6
 #: The swarm remembers where the links of a path lead, and what a backup takes of a disk. Nodes restore a path
 #: behind a link, and one that is a mount point.
 PATHS_IN_PLACE: Final = 6
+#: The silence of ``node reboot`` covers only the problems that the reboot causes.
+REBOOT_SILENCES: Final = 6

@@ -3,12 +3,12 @@
 import re
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Literal, Self
+from typing import Annotated, Literal, Self
 
 from msgspec.structs import replace
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.types.base import EPOCH, Object
+from pyswarm.common.types.base import EPOCH, Object, Since
 from pyswarm.common.types.status import Severity
 
 #: The target of this name gets no messages. Its URL is called each minute.
@@ -75,6 +75,13 @@ class Alert(Object, frozen=True):
     resolved_at: datetime | None = None
 
 
+class RebootSilence(Object, frozen=True):
+    """Holds back the problems that the reboot of one node causes. ``node reboot`` extends it at each step."""
+
+    node_id: str
+    silent_until: datetime
+
+
 class Notifications(Object, frozen=True):
     """All that a swarm stores about notifications."""
 
@@ -83,6 +90,8 @@ class Notifications(Object, frozen=True):
     queue: tuple[Queued, ...] = ()
     #: No problem is announced before then.
     silent_until: datetime = EPOCH
+    #: There is one for each node, as two users may reboot two nodes at once.
+    reboot_silences: Annotated[tuple[RebootSilence, ...], Since(6)] = ()
 
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:
@@ -90,8 +99,18 @@ class Notifications(Object, frozen=True):
         return tuple(each for each in self.targets if each.name != HEARTBEAT)
 
     def is_silent(self, now: datetime) -> bool:
-        """An end that is much further away than any silence lasts was set by a clock that has been corrected."""
-        return now < self.silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)
+        """Whether all problems are held back."""
+        return _lasts(self.silent_until, now)
+
+    def silenced_reboots(self, now: datetime) -> frozenset[str]:
+        """Returns the IDs of the nodes whose reboots are silenced."""
+        return frozenset(silence.node_id for silence in self.reboot_silences if _lasts(silence.silent_until, now))
+
+    def with_reboot_silence(self, new: RebootSilence, now: datetime) -> Self:
+        """Replaces the silence of a node's reboot, and forgets the silences that have ended."""
+        others = [silence for silence in self.reboot_silences if silence.node_id != new.node_id]
+        lasting = tuple(silence for silence in (*others, new) if _lasts(silence.silent_until, now))
+        return replace(self, reboot_silences=lasting)
 
     def with_queued(self, notifications: Iterable[Notification]) -> Self:
         """Queues notifications for all receivers. None is told of its own failure."""
@@ -123,6 +142,11 @@ class Notifications(Object, frozen=True):
             for each in self.targets
         )
         return replace(self, targets=tuple(targets))
+
+
+def _lasts(silent_until: datetime, now: datetime) -> bool:
+    # An end that is much further away than any silence lasts was set by a clock that has been corrected since.
+    return now < silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)
 
 
 def failure_id(name: str) -> str:

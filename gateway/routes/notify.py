@@ -60,10 +60,12 @@ async def test(request: web.Request) -> web.Response:
 
 
 async def silence(request: web.Request) -> web.Response:
-    """Begins, changes or ends a silence."""
+    """Begins, changes or ends a silence. With ``reboot``, it covers only what the reboot of that node causes."""
     given = convert(decode_json(await request.read()), _Silence, "silence")
     control = await request.app[BACKEND].control()
-    await control.call(calls.SILENCE_NOTIFIERS, pb.SilenceRequest(duration_s=given.seconds))
+    # The node is in the query, which release 0.5 ignores. That release would refuse a new field of the body.
+    wanted = pb.SilenceRequest(duration_s=given.seconds, rebooted_node_id=request.query.get("reboot", ""))
+    await control.call(calls.SILENCE_NOTIFIERS, wanted)
     return web.Response(status=204)
 
 

@@ -13,6 +13,7 @@ from pyswarm.common.types.notify import (
     Notification,
     Notifications,
     NotifyTarget,
+    RebootSilence,
     check_name,
     check_url,
 )
@@ -94,11 +95,24 @@ class NotifyControl:
 
     @handles(calls.SILENCE_NOTIFIERS)
     async def silence(self, request: pb.SilenceRequest, _context: Context) -> pb.Empty:
-        """Announces no problem for some time from now. A swarm without targets stores nothing."""
+        """Holds back all problems, or those of a node's reboot, for some time from now."""
         if request.duration_s > MAX_SILENCE_S:
             raise InvalidArgument("a silence lasts at most 24h")
-        until = timestamp(self._clock.now()) + timedelta(seconds=request.duration_s)
-        await change(self._store, lambda stored: replace(stored, silent_until=until) if stored.targets else stored)
+        now = timestamp(self._clock.now())
+        until = now + timedelta(seconds=request.duration_s)
+
+        def silenced(stored: Notifications) -> Notifications:
+            if not stored.targets:
+                return stored
+            # While a manager of release 0.5 is left, a reboot silences all problems, as that release does.
+            if request.rebooted_node_id and self._store.can_store(features.REBOOT_SILENCES):
+                node = self._store.view.nodes.find(request.rebooted_node_id)
+                return stored.with_reboot_silence(RebootSilence(node.id, until), now)
+            if not request.duration_s:
+                return replace(stored, silent_until=until, reboot_silences=())
+            return replace(stored, silent_until=until)
+
+        await change(self._store, silenced)
         return pb.Empty()
 
 

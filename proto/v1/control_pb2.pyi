@@ -203,10 +203,12 @@ class NotifierRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ...) -> None: ...
 
 class SilenceRequest(_message.Message):
-    __slots__ = ("duration_s",)
+    __slots__ = ("duration_s", "rebooted_node_id")
     DURATION_S_FIELD_NUMBER: _ClassVar[int]
+    REBOOTED_NODE_ID_FIELD_NUMBER: _ClassVar[int]
     duration_s: int
-    def __init__(self, duration_s: _Optional[int] = ...) -> None: ...
+    rebooted_node_id: str
+    def __init__(self, duration_s: _Optional[int] = ..., rebooted_node_id: _Optional[str] = ...) -> None: ...
 
 class LoginRegistryRequest(_message.Message):
     __slots__ = ("ref", "username", "auth")

@@ -10,6 +10,7 @@ from pyswarm.common.types import NodeState
 from pyswarm.common.types.notify import Alert, Notification, Notifications
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 
@@ -37,6 +38,8 @@ class Timers:
     present: Mapping[str, float] = field(default_factory=dict)
     errors: Mapping[str, float] = field(default_factory=dict)
     absent: Mapping[str, float] = field(default_factory=dict)
+    #: The problems that the silence of a reboot holds back. Their time begins when the silence ends.
+    held_back: Set[str] = frozenset()
 
 
 def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Timers:
@@ -44,7 +47,12 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
     problems = _by_alert(status)
     unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
     lost = {node_id for node_id in unready if f"node/{node_id}" in problems}
-    own = {key: each for key, each in problems.items() if not _follows_from(lost, each, view)}
+    held_back = _held_back(timers, stored.silenced_reboots(status.time), problems, view)
+    own = {
+        key: problem
+        for key, problem in problems.items()
+        if key not in held_back and not _follows_from(lost, problem, view)
+    }
     affected = {name for each in status.problems for name in each.affected}
     gone = (
         alert.id
@@ -58,6 +66,7 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
         {key: timers.present.get(key, now_s) for key in own},
         {key: timers.errors.get(key, now_s) for key, each in own.items() if each.severity is Severity.ERROR},
         {key: timers.absent.get(key, now_s) for key in gone},
+        held_back,
     )
 
 
@@ -98,6 +107,19 @@ def _unannounced(timers: Timers, alerts: Mapping[str, Alert], now_s: float) -> I
             yield key, now_s - since_s
         elif alert.severity is Severity.WARNING and key in timers.errors:
             yield key, now_s - timers.errors[key]
+
+
+def _held_back(timers: Timers, rebooted_ids: Set[str], problems: Mapping[str, Problem], view: View) -> Set[str]:
+    """Returns the IDs of the alerts whose problems are caused by the reboots of these nodes."""
+    if not rebooted_ids:
+        return frozenset()
+    effects = RebootEffects(view, rebooted_ids)
+    held_back = set()
+    for key, problem in problems.items():
+        # A problem can outlast its cause: a domain's failed requests still count after its service is back.
+        if key in timers.held_back or effects.explain(problem, _nodes_of(problem, view)):
+            held_back.add(key)
+    return held_back
 
 
 def _follows_from(lost: Set[str], problem: Problem, view: View) -> bool:

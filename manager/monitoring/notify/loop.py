@@ -23,6 +23,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
+from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
 
@@ -136,11 +137,12 @@ class Notifier:
             self._local_timers = alerts.Timers(-math.inf)
             return
         status = await self._status.stale(None, "")
+        is_expected = reboots_explain_lost_quorum(self._store.view, self._is_reachable, status.time)
         # The others may have a quorum, which a forced new cluster would split.
         problems = tuple(
             replace(each, last_resort="", commands=())
             for each in status.problems
-            if is_leaderless and each.id == LEADER_PROBLEM_ID
+            if is_leaderless and each.id == LEADER_PROBLEM_ID and (is_announced or not is_expected)
         )
         status, view, now_s = (
             replace(status, problems=problems, omitted=0),

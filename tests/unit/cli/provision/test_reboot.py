@@ -34,6 +34,7 @@ class Swarm(FakeSwarm):
         self.zone_error = ""
         self.running: Callable[[], int] = lambda: 1
         self.silence_s = 0
+        self.silenced_node_id = ""
         self.silent_until: str | None = None
         self.after_drain: Callable[[], object] = lambda: None
         self.after_reboot: Callable[[], object] = lambda: None
@@ -67,6 +68,7 @@ class Rebootable(FakeHost):
         if script != "systemctl reboot":
             return Output(int(not self.stays_up), [])
         assert self._swarm.silence_s
+        assert self._swarm.silenced_node_id == f"id{self._number}"
         self._swarm.events.append(f"reboot {self.facts.hostname}")
         self.is_locked = self._swarm.spec["EncryptionConfig"]["AutoLockManagers"]
         self._swarm.after_reboot()
@@ -90,7 +92,7 @@ class Rebootable(FakeHost):
         if self.is_away:
             raise CliError("SSH failed")
         if path == "/pyswarm/notify/silence":
-            self._swarm.silence_s = body["Seconds"]
+            self._swarm.silence_s, self._swarm.silenced_node_id = body["Seconds"], query["reboot"]
         elif path.endswith("/move"):
             self._swarm.events.append(f"move {path.split('/')[3]} to {query['to']}")
             moved = next(each for each in self._swarm.volumes if each["Name"] == path.split("/")[3])
@@ -265,6 +267,48 @@ def test_it_asks_before_it_loses_the_quorum(swarm: Swarm, monkeypatch: pytest.Mo
     assert swarm.events == []
     run("--force", "h2")
     assert "reboot h2" in swarm.events
+
+
+def lose_manager(swarm: Swarm) -> None:
+    swarm.nodes["id3"]["ManagerStatus"]["Reachability"] = "unreachable"
+
+
+def remove_manager(swarm: Swarm) -> None:
+    del swarm.nodes["id3"]
+
+
+def turn_on_autolock(swarm: Swarm) -> None:
+    swarm.spec["EncryptionConfig"]["AutoLockManagers"] = True
+
+
+def replace_host(swarm: Swarm) -> None:
+    swarm.hosts[1]._info = swarm.hosts[2]._info
+
+
+@pytest.mark.parametrize("options", [[], ["--force"]])
+@pytest.mark.parametrize(
+    ("event", "reason"),
+    [
+        (lose_manager, "its restart would lose the quorum: bring back or remove h3 first"),
+        (remove_manager, "its restart would lose the quorum, as there are fewer managers now"),
+        (turn_on_autolock, "the swarm has got a new unlock key"),
+        (replace_host, "it is no longer the same node of this swarm"),
+    ],
+)
+def test_what_happens_during_the_drain_is_checked_before_the_reboot(
+    swarm: Swarm, event: Callable[[Swarm], None], reason: str, options: list[str]
+) -> None:
+    swarm.after_drain = lambda: event(swarm)
+    with pytest.raises(CliError, match=f"root@h2 was not rebooted: {reason}. To continue, run .* root@h2'$"):
+        run(*options, "h2")
+    assert (swarm.events, swarm.settings()) == (["wait 60", "drain h2", "active h2"], UNCHANGED)
+
+
+def test_the_next_host_is_not_drained_after_a_manager_was_lost(swarm: Swarm) -> None:
+    swarm.after_reboot = lambda: lose_manager(swarm)
+    with pytest.raises(CliError, match="root@h1 was not rebooted: its restart would lose the quorum"):
+        run("h1", "h2")
+    assert [event for event in swarm.events if "h1" in event] == []
 
 
 def test_hosts_without_systemd_and_the_own_one_are_refused(

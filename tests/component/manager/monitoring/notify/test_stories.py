@@ -19,6 +19,7 @@ from pyswarm.manager.control import notify as control
 from pyswarm.manager.monitoring.notify.child import Order
 from pyswarm.manager.monitoring.notify.loop import Notifier
 from pyswarm.manager.monitoring.status.collector import StatusCollector
+from pyswarm.proto.v1 import control_pb2 as pb
 
 OPS, MAIL, PING = "ntfy://ops.test/s3cret", "mailto://s3cret@mail.test", "https://ping.test/s3cret"
 
@@ -163,6 +164,45 @@ def test_a_silence_holds_back_all_but_what_outlasts_it(admin: Admin) -> None:
 
     assert admin.titles(0) == []
     assert admin.titles(100) == ["ERROR: Node h2 is down"]
+
+
+def silence_reboot(admin: Admin, node_id: str, duration_s: int) -> None:
+    """Does what ``node reboot`` does, which itself needs SSH."""
+    service = control.NotifyControl(admin.world.store, admin.raft, admin.world.loop, admin.world.manager.node_id)
+    unused: Any = None
+    admin.world.run(service.silence(pb.SilenceRequest(duration_s=duration_s, rebooted_node_id=node_id), unused))
+
+
+def test_a_reboot_silences_its_own_problems_and_not_the_loss_of_another_host(admin: Admin) -> None:
+    user = admin.user
+    user.up(data=SIZED)
+    rebooted = user.primary
+    other = admin.world.host("h2" if rebooted.name == "h1" else "h1")
+
+    silence_reboot(admin, rebooted.node_id, 900)
+    user.run(f"node update --availability drain --label-add pyswarm.reboot=active {rebooted.name}")
+    assert admin.titles(150) == []
+    user.cut_off(rebooted, 150)
+    assert admin.titles(0) == []
+
+    user.cut_off(other, 100)
+    assert admin.titles(400) == [f"ERROR: Node {other.name} is down"]
+    # The command has been killed, and its silence ends by itself.
+    assert admin.titles(200) == [f"ERROR: Node {rebooted.name} is down"]
+
+
+def test_a_reboot_leaves_the_users_silence_alone_and_the_user_can_end_both(admin: Admin) -> None:
+    first, second = admin.world.host("h1"), admin.world.host("h2")
+    admin.user.run("notify silence 1h")
+    silence_reboot(admin, first.node_id, 5)
+    admin.user.cut_off(second, 200)
+    admin.user.bring_back(second)
+    silence_reboot(admin, first.node_id, 3600)
+    admin.user.cut_off(first, 200)
+    assert admin.titles(0) == []
+
+    admin.user.run("notify silence 0")
+    assert admin.titles(100) == ["ERROR: Node h1 is down"]
 
 
 def test_without_a_quorum_the_heartbeat_stops_and_a_manager_says_what_it_sees(admin: Admin) -> None:

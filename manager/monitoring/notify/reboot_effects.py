@@ -1,0 +1,104 @@
+"""Decides which problems are caused by ``node reboot``, so that its silence holds back only those. Pure.
+
+A reboot causes:
+
+- the problems of the rebooted node, of its tunnels, and of the volumes and standbys on it, but not a full disk;
+- missing second copies of backups, and services that wait for a drained node;
+- the problems of a service that lacks a task which last ran on the rebooted node;
+- while such a service has no task at all, the problems of the services that share a stack or a network with it,
+  because they may need it without saying so;
+- the failed requests to the domains of all these services, but no problem of a certificate or a DNS zone;
+- a loss of the quorum, if the loss of every other missing manager has been announced.
+
+Every other problem is announced as usual, above all the loss of another host.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Set
+from datetime import datetime
+
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.types import Service, Task, TaskState
+from pyswarm.common.types.status import Problem
+from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID
+
+
+class RebootEffects:
+    """What the reboots of some nodes do to a swarm at one moment."""
+
+    def __init__(self, view: View, rebooted_ids: Set[str]) -> None:
+        self._rebooted_ids = rebooted_ids
+        services = _disturbed_services(view, rebooted_ids)
+        self._service_ids = {service.id for service in services}
+        self._domain_names = {domain.name for service in services for domain in service.endpoint.domains}
+
+    def explain(self, problem: Problem, node_ids: Collection[str]) -> bool:
+        """Whether the reboots cause a problem. ``node_ids`` are the nodes that the problem is about."""
+        _, subject, aspect = [*problem.id.split("/", 2), "", ""][:3]
+        if problem.id == INACTIVE_PROBLEM_ID and not node_ids:
+            return True
+        if problem.kind == "service":
+            return subject in self._service_ids
+        if problem.kind == "domain":
+            is_about_requests = aspect != "" and not aspect.startswith("zone")
+            return is_about_requests and problem.name in self._domain_names
+        if problem.kind == "backup" and problem.id.endswith("/copy"):
+            return True
+        return aspect != "disk" and not self._rebooted_ids.isdisjoint(node_ids)
+
+
+def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool], now: datetime) -> bool:
+    """Whether a silenced reboot has cost the quorum, and no other manager has gone missing unannounced."""
+    if view.cluster is None:
+        return False
+    stored = view.cluster.notifications
+    rebooted_ids = stored.silenced_reboots(now)
+    missing_ids = {node.id for node in view.nodes.managers() if not is_reachable(node.id)}
+    announced = {alert.id for alert in stored.alerts if alert.resolved_at is None}
+    if missing_ids.isdisjoint(rebooted_ids):
+        return False
+    return all(f"node/{node_id}" in announced for node_id in missing_ids - rebooted_ids)
+
+
+def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
+    """Returns the services that lack a task of the rebooted nodes, and those that may need a stopped service."""
+    disturbed: list[Service] = []
+    stopped_groups: set[str] = set()
+    for service in view.services.values():
+        tasks = view.tasks.by_service(service.id)
+        if not service.spec.mode.is_job and _lacks_task_of(tasks, rebooted_ids):
+            disturbed.append(service)
+            if not any(_is_running(task) for task in tasks):
+                stopped_groups |= _groups_of(service)
+    return disturbed + [service for service in view.services.values() if _groups_of(service) & stopped_groups]
+
+
+def _lacks_task_of(tasks: Collection[Task], node_ids: Set[str]) -> bool:
+    """Whether one of a service's slots has no running task, and its newest task with a node was on these nodes."""
+    by_slot: dict[int | str, list[Task]] = defaultdict(list)
+    for task in tasks:
+        by_slot[task.slot_key].append(task)
+    has_running = any(_is_running(task) for task in tasks)
+    for slot_tasks in by_slot.values():
+        placed = [task for task in slot_tasks if task.node_id]
+        if not placed or any(_is_running(task) for task in slot_tasks):
+            continue
+        # A global service wants no task on a drained node, and lacks nothing while it runs elsewhere.
+        if has_running and not any(task.is_wanted for task in slot_tasks):
+            continue
+        if max(placed, key=lambda task: task.created_at).node_id in node_ids:
+            return True
+    return False
+
+
+def _is_running(task: Task) -> bool:
+    return task.is_wanted and task.status.state is TaskState.RUNNING
+
+
+def _groups_of(service: Service) -> set[str]:
+    """Returns a key for the service's stack and for each of its networks."""
+    groups = {f"network/{attachment.target}" for attachment in service.spec.task_template.networks}
+    if stack := service.spec.labels.get(STACK_LABEL):
+        groups.add(f"stack/{stack}")
+    return groups
