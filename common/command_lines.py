@@ -13,7 +13,7 @@ The rules:
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 #: The characters that a shell interprets between double quotes.
@@ -28,7 +28,7 @@ class Option:
     value: str | None
 
     def __str__(self) -> str:
-        return " ".join(map(_shell_word, _words([self])))
+        return _option_text(self, _shell_word)
 
 
 def option(name: str, value: str | None = None) -> Option:
@@ -38,13 +38,13 @@ def option(name: str, value: str | None = None) -> Option:
 
 def command_line(fixed_words: str, *arguments: str | Option) -> str:
     """Returns a command as it is typed into a shell."""
-    return " ".join([fixed_words, *map(_shell_word, _words(arguments))])
+    return " ".join([fixed_words, *_words(arguments, _shell_word)])
 
 
 def quoted_command(fixed_words: str, *arguments: str | Option) -> str:
     """Returns a command in quotes, for use inside a sentence. Its arguments have double quotes if they need any,
     so that the command can stand in single quotes like all others."""
-    return in_quotes(" ".join([fixed_words, *map(_double_quoted_word, _words(arguments))]))
+    return in_quotes(" ".join([fixed_words, *_words(arguments, _double_quoted_word)]))
 
 
 def in_quotes(line: str) -> str:
@@ -55,20 +55,26 @@ def in_quotes(line: str) -> str:
     return f"\u201c{line}\u201d"
 
 
-def _words(arguments: Iterable[str | Option]) -> list[str]:
-    """Returns the words that the program is to receive."""
+def _words(arguments: Iterable[str | Option], quote: Callable[[str], str]) -> list[str]:
+    """Returns the arguments in the order and the spelling in which they are typed."""
     words = []
     last_operands: list[str] = []
     for argument in arguments:
         if isinstance(argument, Option):
-            words.append(argument.name)
-            if argument.value is not None:
-                words.append(argument.value)
+            words.append(_option_text(argument, quote))
         elif last_operands or (argument.startswith("-") and argument != "-"):
-            last_operands.append(argument)
+            last_operands.append(quote(argument))
         else:
-            words.append(argument)
+            words.append(quote(argument))
     return [*words, "--", *last_operands] if last_operands else words
+
+
+def _option_text(given: Option, quote: Callable[[str], str]) -> str:
+    if given.value is None:
+        return given.name
+    if given.value == "" and given.name.startswith("--"):
+        return f'{given.name}=""'
+    return f"{given.name} {quote(given.value)}"
 
 
 def _shell_word(text: str) -> str:

@@ -58,6 +58,7 @@ from pyswarm.agent.engine.pulls import PULL_TIMEOUTS, PullTimeouts
 from pyswarm.agent.engine.support import lacking_options
 from pyswarm.agent.engine.versions import check_engine
 from pyswarm.agent.engine.volumes import EngineVolumes
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import with_tag
 from pyswarm.common.docker.labels import OURS_LABEL
 from pyswarm.common.docker.ownership import task_of_container
@@ -121,8 +122,9 @@ class DockerEngine:
         state = (info.get("Swarm") or {}).get("LocalNodeState", "inactive")
         if state not in ("", "inactive"):
             raise NativeSwarmActive(
-                f"the engine on this host is part of Docker's own swarm (state {state}); "
-                f"leave it first with 'docker --host {self._client.url} swarm leave', then try again"
+                f"the engine on this host is part of Docker's own swarm (state {state}); leave it first with "
+                f"{quoted_command('docker', option('--host', self._client.url), 'swarm', 'leave')}, then try "
+                "again"
             )
 
     async def info(self) -> Mapping[str, Any]:

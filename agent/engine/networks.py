@@ -13,6 +13,7 @@ from pyswarm.agent.engine.client import EngineClient, EngineRefusal
 from pyswarm.agent.engine.container_info import info_of_listed
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.engine.errors import NameConflict, NetworkBusy
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import EGRESS_LABEL, NETWORK_LABEL
 from pyswarm.common.docker.ownership import cluster_network_of, is_network_of_project, is_own_egress
 from pyswarm.common.runtime.log import get_logger
@@ -60,7 +61,8 @@ class LocalNetworks:
             raise NameConflict(f"{conflict}, which is used by {abridged(containers)}; {remedy}")
         if not is_of_project:
             raise NameConflict(
-                f"{conflict}; remove that with 'docker --host {self._client.url} network rm {name}'"
+                f"{conflict}; remove that with "
+                f"{quoted_command('docker', option('--host', self._client.url), 'network', 'rm', name)}"
             )
         await self._delete(shown["Id"])
         log.info("removed an unused network of Docker Compose", network=name)

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.escaped_braces import escaped, unescaped
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.labels import (
@@ -67,10 +68,12 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
         if path in paths:
             continue
         if target == UNCHECKED and (paths - taken - kept.keys() if source else path in kept):
-            fetch = "docker pull" if "@" in container.image else "pyswarm image push"
+            fetch = quoted_command(
+                "docker pull" if "@" in container.image else "pyswarm image push", container.image
+            )
             raise FailedPrecondition(
                 f"the image has no VOLUME at {path}, where the service has data: to take that along, have an "
-                f"admin run '{fetch} {container.image}' on the manager and 'pyswarm compose up --keep-data'; "
+                f"admin run {fetch} on the manager and 'pyswarm compose up --keep-data'; "
                 "to start empty, run 'pyswarm compose up --start-empty'"
             )
         if target and not source and path in kept:

@@ -4,6 +4,7 @@ by the client and the managers."""
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import DOMAIN_ALLOW_LABEL, DOMAIN_AUTH_LABEL
 from pyswarm.common.domains.labels import lost_protection, names_of, wildcard_of
 from pyswarm.common.text import abridged
@@ -49,16 +50,10 @@ def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
     """The warning for paths that a change closes."""
     if domains:
         paths = list(map(str, domains))
-        words = " ".join(map(shell_word, paths))
         yield (
             f"requests for {abridged(paths)} get 403 until a service has that path again; "
-            f"'pyswarm domain release {words}' leaves them to the service of a shorter path"
+            f"{quoted_command('pyswarm domain release', *paths)} leaves them to the service of a shorter path"
         )
-
-
-def shell_word(domain: str) -> str:
-    """A domain in a command that a message has in single quotes."""
-    return f'"{domain}"' if "*" in domain else domain
 
 
 def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:

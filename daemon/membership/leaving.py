@@ -7,6 +7,7 @@ import grpc
 import grpc.aio
 import msgspec
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import Node
@@ -60,8 +61,8 @@ def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool
     if counted_out:
         return ""
     text = (
-        "The other managers could not be notified, and still count this one: "
-        f"run 'pyswarm node rm --force {node_id}' on one of them once it shows as down."
+        "The other managers could not be notified, and still count this one: run "
+        f"{quoted_command('pyswarm node rm --force', node_id)} on one of them once it shows as down."
     )
     return text if reach is not None else f"{text} Whether they are a quorum without it could not be found out."
 

@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import SERVICE_NAME_LABEL
 from pyswarm.common.docker.ownership import task_of_container
 from pyswarm.common.errors import InvalidArgument, Unavailable
@@ -90,7 +91,8 @@ def _require_no_stopped_task(container: Any) -> None:
         raise EngineErrorResponse(
             409,
             f"cannot start container {name}: the swarm replaces the stopped containers of service {service}, and "
-            f"two must not write to its volumes; 'pyswarm service ps {service}' on a manager shows its tasks",
+            f"two must not write to its volumes; {quoted_command('pyswarm service ps', service)} on a manager "
+            "shows its tasks",
         )
 
 

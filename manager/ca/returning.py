@@ -26,6 +26,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, NodeRemoved, PermissionDenied
 from pyswarm.common.security.credentials import credentials_of, is_locked, unlocked_credentials_of
 from pyswarm.common.security.joining import ReturnRequest, to_prove
@@ -90,7 +91,8 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
     expired = f"expired on {datetime.fromtimestamp(expires_s, UTC):%Y-%m-%d}"
     reason = "has a key that the managers do not know" if is_valid else expired
     raise FailedPrecondition(
-        f"the certificate of this node {reason}: run 'pyswarm node readmit {name}' on a manager to let it back in"
+        f"the certificate of this node {reason}: run {quoted_command('pyswarm node readmit', name)} on a manager "
+        "to let it back in"
     )
 
 

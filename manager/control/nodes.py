@@ -6,6 +6,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, UpdateOutOfSequence
@@ -186,7 +187,7 @@ class NodeControl:
             backups = redundancy.only_on(tx.view, node.id)
             has_backups = f"node {node.id} has the only copy of {records.summary(backups)}"
             if node.status.state is not NodeState.DOWN and not force:
-                drain = f"'pyswarm node update --availability drain --move-data --wait {node.id}'"
+                drain = quoted_command("pyswarm node update --availability drain --move-data --wait", node.id)
                 can_copy = backups and tx.can_store(features.BACKUP_COPIES)
                 advice = (
                     f". It has the only copy of {records.summary(backups)}: run {drain} first" if can_copy else ""
@@ -216,8 +217,8 @@ class NodeControl:
                 )
             if backups and not force:
                 raise FailedPrecondition(
-                    f"{has_backups}: start its host or let it join again, so that another host gets a copy, "
-                    f"or give that up with 'pyswarm node rm --force {node.id}'"
+                    f"{has_backups}: start its host or let it join again, so that another host gets a copy, or "
+                    f"give that up with {quoted_command('pyswarm node rm --force', node.id)}"
                 )
             notes = [f"{has_data}: {_outlook(keeps_data)}"] if slots else []
             if remedies and not slots:

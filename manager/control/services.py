@@ -1,12 +1,13 @@
 """Creates, changes and removes services, on the leader. The orchestrator then changes their tasks."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import Option, option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
@@ -219,11 +220,8 @@ class ServiceChanges:
             # This also checks that the networks of the previous spec still exist.
             spec = in_order_of(service.spec, _stored_spec(view, service.previous_spec))
             if kept := kept_by_rollback(service.spec, spec):
-                options = " ".join(map(_removing_option, kept))
-                why = (
-                    f"a rollback never removes {' and '.join(kept)}: "
-                    f"'pyswarm service update {options} {service.spec.name}' does"
-                )
+                update = quoted_command("pyswarm service update", *_removing_options(kept), service.spec.name)
+                why = f"a rollback never removes {' and '.join(kept)}: {update} does"
                 spec = replace(spec, labels=spec.labels | kept)
                 if spec == service.spec:
                     raise FailedPrecondition(why)
@@ -452,10 +450,15 @@ def _auth(text: str) -> str | None:
     return "" if is_blank(text) else text
 
 
-def _removing_option(label: str) -> str:
-    if label == PORTS_ALLOW_LABEL:
-        return f"--label-rm {label} --container-label-rm {label}"
-    return f'--domain-{label.rpartition(".")[2]}=""'
+def _removing_options(labels: Iterable[str]) -> list[Option]:
+    """Returns the options of ``service update`` that remove the labels."""
+    options = []
+    for label in labels:
+        if label == PORTS_ALLOW_LABEL:
+            options += [option("--label-rm", label), option("--container-label-rm", label)]
+        else:
+            options.append(option(f"--domain-{label.rpartition('.')[2]}", ""))
+    return options
 
 
 def _require_allowed(view: View, spec: ServiceSpec) -> None:

@@ -15,10 +15,12 @@ from pyswarm.agent.volumes.local import loop
 from pyswarm.agent.volumes.local.mounts import mounts_of
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, drbd_record
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import remove_durably, write_durably
 from pyswarm.common.types.synchronous import Copy, Roles, SyncOrder
+from pyswarm.common.volumes.names import on_host
 
 log = get_logger("volumes")
 
@@ -125,7 +127,8 @@ class CopyFiles:
         if engine_has_name or self._store.has(self.name):
             host = os.uname().nodename
             raise AlreadyExists(
-                f"{host} has a volume {self.name} already: run 'pyswarm volume rm {host}/{self.name}'"
+                f"{host} has a volume {self.name} already: run "
+                f"{quoted_command('pyswarm volume rm', on_host(host, self.name))}"
             )
 
     async def note_metadata(self) -> None:

@@ -19,6 +19,7 @@ from pyswarm.agent.volumes.local.store import SizedVolume, VolumeDamaged, Volume
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.agent.volumes.paths.host import HostPaths
 from pyswarm.agent.volumes.paths.inspection import Inspector
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import has_label
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, PyswarmError
@@ -28,7 +29,7 @@ from pyswarm.common.types import VolumeInfo, VolumePrune
 from pyswarm.common.types.move import STAGING_PREFIX
 from pyswarm.common.types.replacement import KEPT_INFIX, STAGING_SUFFIX
 from pyswarm.common.types.volume import VolumeSettings, VolumeUsage, is_anonymous
-from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import MIB
 from pyswarm.proto import queries
 
@@ -119,10 +120,9 @@ class HostVolumes:
         used = self.store.used_bytes(volume)
         problem = self._mount_errors.get(volume.name, "")
         if not problem and used is not None and is_nearly_full(used, volume.size_bytes):
-            problem = (
-                f"volume {volume.name} is {used / volume.size_bytes:.0%} full: grow it with "
-                f"'pyswarm volume update {os.uname().nodename}/{volume.name} --size SIZE'"
-            )
+            ref = on_host(os.uname().nodename, volume.name)
+            update = quoted_command("pyswarm volume update", ref, option("--size", "SIZE"))
+            problem = f"volume {volume.name} is {used / volume.size_bytes:.0%} full: grow it with {update}"
         return VolumeUsage(
             size_bytes=volume.size_bytes,
             used_bytes=used or 0,

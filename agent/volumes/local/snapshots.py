@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pyswarm.agent.volumes.local.space import DROP_RATIO, has_room_for_snapshots
 from pyswarm.agent.volumes.local.store import VolumeStore
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import run_program
@@ -21,7 +22,7 @@ class NoRoomForSnapshots(FailedPrecondition):
     def __init__(self, name: str) -> None:
         super().__init__(
             f"volume {name} is more than {DROP_RATIO:.0%} full, which leaves no room for snapshots: grow it with "
-            f"'pyswarm volume update {name} --size SIZE'"
+            f"{quoted_command('pyswarm volume update', name, option('--size', 'SIZE'))}"
         )
 
 

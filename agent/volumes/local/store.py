@@ -20,6 +20,7 @@ from pyswarm.agent.volumes.local import loop
 from pyswarm.agent.volumes.local.file_systems import FILE_SYSTEMS, VolumePaths, uncommitted_bytes
 from pyswarm.agent.volumes.local.replicas import DrbdRecord, NotPrimary, Replicas, drbd_record
 from pyswarm.agent.volumes.local.space import floor_bytes_of
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument, NotFound, VolumeInUse
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
@@ -29,6 +30,7 @@ from pyswarm.common.system.programs import ProgramFailed, require_program, run_p
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import timestamp
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import BTRFS, VOLUME_NAME, check_size
 
 log = get_logger("agent")
@@ -41,7 +43,7 @@ class VolumeDamaged(FailedPrecondition):
         super().__init__(
             f"volume {name} cannot be used: {reason}; repair it, continue from a standby or a backup "
             "('pyswarm status' names the newest), or give up its data with "
-            f"'pyswarm volume rm {os.uname().nodename}/{name}'"
+            f"{quoted_command('pyswarm volume rm', on_host(os.uname().nodename, name))}"
         )
 
 

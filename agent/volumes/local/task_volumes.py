@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.store import VolumeDamaged
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import PROJECT_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, source_of
 from pyswarm.common.docker.volume_drivers import local_options
@@ -18,7 +19,7 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.container import Driver, Mount, VolumeOptions
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
-from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import engine_options
 
 log = get_logger("agent")
@@ -95,13 +96,12 @@ class TaskVolumes:
             if self._store.has(name) and self._store.get(name).is_complete:
                 raise FailedPrecondition(
                     f"{host} has both a plain volume {name} and one with a size: remove the plain one with "
-                    f"'docker volume rm {name}' on the engine's own socket"
+                    f"{quoted_command('docker volume rm', name)} on the engine's own socket"
                 )
             if wanted.size_bytes and "size" in local_options(mount) and "size" not in existing.options:
-                raise FailedPrecondition(
-                    f"volume {name} is on {host} without a size: give it one with "
-                    f"'pyswarm volume update {host}/{name} --size {local_options(mount)['size']}'"
-                )
+                size = option("--size", local_options(mount)["size"])
+                update = quoted_command("pyswarm volume update", on_host(host, name), size)
+                raise FailedPrecondition(f"volume {name} is on {host} without a size: give it one with {update}")
             if wanted.is_labelled and VOLUME_LABEL not in existing.labels:
                 raise VolumeDamaged(name, f"it was deleted on {host}, and another one was made in its place")
             return False

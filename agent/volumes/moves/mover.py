@@ -20,6 +20,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.moves import rsync
 from pyswarm.agent.volumes.moves.changed import Baseline
 from pyswarm.agent.volumes.paths.files import Files
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound
@@ -28,7 +29,7 @@ from pyswarm.common.system.durable import rename_durably
 from pyswarm.common.system.programs import require_program
 from pyswarm.common.types import VolumeInfo
 from pyswarm.common.types.move import STAGING_PREFIX, MovedVolume, MoveRound
-from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import BTRFS
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import MovedVolumes
@@ -242,5 +243,5 @@ class Mover:
 
 
 def _taken(name: str) -> AlreadyExists:
-    command = f"pyswarm volume rm {os.uname().nodename}/{name}"
-    return AlreadyExists(f"a volume {name} exists already: choose another node, or run '{command}'")
+    command = quoted_command("pyswarm volume rm", on_host(os.uname().nodename, name))
+    return AlreadyExists(f"a volume {name} exists already: choose another node, or run {command}")

@@ -17,9 +17,11 @@ from msgspec.structs import replace
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.records import Held, Received, Record, Records
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types.replication import ReplicaOrder
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import BTRFS
 
 
@@ -194,7 +196,7 @@ class Copies:
         if any(held is not None and held.epoch > order.epoch for held in own):
             raise FailedPrecondition(
                 f"this host's copy of volume {order.name} is newer than the sender's: use it with "
-                f"'pyswarm volume failover {order.name}'"
+                f"{quoted_command('pyswarm volume failover', order.name)}"
             )
         await self._require_free(order)
 
@@ -206,7 +208,8 @@ class Copies:
         if await self._volumes.all(name):
             hostname = os.uname().nodename
             raise AlreadyExists(
-                f"{hostname} has a volume {name} already: run 'pyswarm volume rm {hostname}/{name}'"
+                f"{hostname} has a volume {name} already: run "
+                f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
             )
 
     async def _empty(self, order: ReplicaOrder) -> Held:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PermissionDenied
 from pyswarm.common.types import Service, User, Volume
@@ -41,9 +42,10 @@ def require_allowance(user: User | None, view: View, more_bytes: int = 0) -> Non
     total = _reserved(volumes, _demands(services, view)) + more_bytes
     if total > user.volume_allowance_bytes:
         raise PermissionDenied(
-            f"the volumes of {stacks_in_words(user)} would have {human_bytes(total)}, and user {user.name} has an "
-            f"allowance of {human_bytes(user.volume_allowance_bytes)}; "
-            f"'pyswarm user update {user.name} --volume-allowance SIZE' by an admin raises it"
+            f"the volumes of {stacks_in_words(user)} would have {human_bytes(total)}, and user {user.name} has "
+            f"an allowance of {human_bytes(user.volume_allowance_bytes)}; "
+            f"{quoted_command('pyswarm user update', user.name, option('--volume-allowance', 'SIZE'))} by an "
+            "admin raises it"
         )
 
 

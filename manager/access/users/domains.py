@@ -2,8 +2,8 @@
 
 from collections.abc import Collection, Iterable
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.domains.labels import is_wildcard, parse_name, read_spec, wildcard_of
-from pyswarm.common.domains.protection import shell_word
 from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Domain, Endpoint, Service, User
@@ -50,9 +50,9 @@ def require_own_domains(user: User | None, service: Service, view: View) -> None
     claimed = [each.name for each in labels.domains if each not in held or each.name in no_longer_redirects]
     for name in claimed:
         if not _is_granted(name, user.domains):
+            update = quoted_command("pyswarm user update", user.name, option("--domain", name))
             raise PermissionDenied(
-                f"user {user.name} may not use the domain {name}; "
-                f"'pyswarm user update {user.name} --domain {shell_word(name)}' by an admin allows it"
+                f"user {user.name} may not use the domain {name}; {update} by an admin allows it"
             )
     # Paths of one name share its cookies, and a longer path would take the other's requests.
     taken = [name for name, other in sharing_names(view, service.id, claimed) if not sees(user, other, view)]
@@ -72,7 +72,8 @@ def _require_apart_from_wildcards(user: User, claimed: Iterable[str], foreign: C
         if wildcard_of(name) in names and name not in user.domains:
             raise PermissionDenied(
                 f"user {user.name} may not use the domain {name}: a wildcard outside {stacks_in_words(user)} "
-                f"serves it; 'pyswarm user update {user.name} --domain {name}' by an admin allows it"
+                f"serves it; {quoted_command('pyswarm user update', user.name, option('--domain', name))} by an "
+                "admin allows it"
             )
         if is_wildcard(name) and any(wildcard_of(each) == name and Domain(each) not in foreign for each in names):
             raise PermissionDenied(

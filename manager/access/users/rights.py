@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import MOVED_IN_LABEL, STACK_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.docker.secret_versions import file_of
@@ -62,7 +63,8 @@ def require_role(user: User, role: str, permission: str = "") -> None:
     if permission and permission not in user.allowed:
         raise PermissionDenied(
             f"user {user.name} may not {_ACTIONS[permission]}; "
-            f"'pyswarm user update {user.name} --allow {permission}' by an admin allows it"
+            f"{quoted_command('pyswarm user update', user.name, option('--allow', permission))} by an admin "
+            "allows it"
         )
 
 
@@ -266,7 +268,7 @@ def _require_permission(user: User, name: str, what: str) -> None:
     if name not in user.allowed:
         raise PermissionDenied(
             f"user {user.name} may not use {what} in services; "
-            f"'pyswarm user update {user.name} --allow {name}' by an admin allows it"
+            f"{quoted_command('pyswarm user update', user.name, option('--allow', name))} by an admin allows it"
         )
 
 

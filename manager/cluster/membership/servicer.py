@@ -7,6 +7,7 @@ from typing import Any
 import grpc.aio
 import msgspec
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, ManagerUnreachable, PermissionDenied, Unavailable
 from pyswarm.common.runtime.log import get_logger
@@ -71,9 +72,10 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
         if not request.confirm and not request.has_data and any(m.node_id == node_id for m in members):
             # It could vote twice in a term, and would count for entries that it no longer has.
             raise FailedPrecondition(
-                "this node counts as a manager, but its data directory is empty: it has lost its Raft log "
-                f"and votes. On another manager run 'pyswarm node demote {node.description.hostname}' and then "
-                f"'pyswarm node promote {node.description.hostname}'"
+                "this node counts as a manager, but its data directory is empty: it has lost its Raft log and "
+                "votes. On another manager run "
+                f"{quoted_command('pyswarm node demote', node.description.hostname)} and then "
+                f"{quoted_command('pyswarm node promote', node.description.hostname)}"
             )
         if request.confirm and all(m.node_id != node_id for m in members):
             await _require_open_ports(request, self._store.view.cluster)

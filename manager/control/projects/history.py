@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.log import get_logger
@@ -71,7 +72,8 @@ class ProjectHistory:
         if (op := restore.running_for(self._store.view, request.name)) is not None:
             # Its client has ended. The swap would undo what the deployment does to the data.
             raise FailedPrecondition(
-                f"a restore of {request.name} is in progress: retry after 'pyswarm operation wait {op.id[:12]}'"
+                f"a restore of {request.name} is in progress: retry after "
+                f"{quoted_command('pyswarm operation wait', op.id[:12])}"
             )
         if len(request.backups) > _MAX_BACKUPS:
             raise InvalidArgument(f"a deployment can have at most {_MAX_BACKUPS} backups")

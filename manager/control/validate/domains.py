@@ -5,6 +5,7 @@ An automatic rollback skips these checks, and needs only what ``allocator.domain
 
 from collections.abc import Iterable, Iterator
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import DOMAIN_LABEL, PROTECTION_LABELS
 from pyswarm.common.domains.labels import (
     PROXY_LABEL,
@@ -66,9 +67,10 @@ def _require_not_listening(node: Node) -> None:
     host = node.description.hostname or node.id
     for port in PROXY_PORTS:
         if f"tcp/{port}" in node.description.listening:
+            update = quoted_command("pyswarm node update", option("--label-add", f"{PROXY_LABEL}=false"), host)
             raise InvalidArgument(
                 f"the proxy needs port {port} for domains, but a program on host {host} listens on it: stop that, "
-                f"or keep the proxy off the host with 'pyswarm node update --label-add {PROXY_LABEL}=false {host}'"
+                f"or keep the proxy off the host with {update}"
             )
 
 

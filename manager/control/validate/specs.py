@@ -7,6 +7,7 @@ import re
 
 import msgspec
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker import templates
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION
 from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
@@ -221,5 +222,5 @@ def check_policy(spec: ServiceSpec, given: Policy) -> None:
     for name in sorted(policy.permissions_of(spec.task_template) - set(given.allowed)):
         raise PermissionDenied(
             f"{policy.WORDS[name]} is not allowed by this swarm's policy; "
-            f"'pyswarm swarm update --allow {name}' allows it"
+            f"{quoted_command('pyswarm swarm update', option('--allow', name))} allows it"
         )

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
@@ -193,7 +194,9 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
         state = ""
     has_left = node is None or node.status.message == LEFT_MESSAGE
     # By the time the command is typed, the host name may mean the node that has the data.
-    hint = f"to start without this data: pyswarm volume rm --force {on_host(volume.node_id, name)}"
+    hint = (
+        f"to start without this data: {command_line('pyswarm volume rm --force', on_host(volume.node_id, name))}"
+    )
     new = rejoined_as(view, hostname_of(view, volume), last_seen_at(view, volume)) if state else None
     if new is not None and new.id in names and name not in names[new.id]:
         state, hint = "its host has joined again without it", _replacement(view, volume) or hint
@@ -216,7 +219,8 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
             node_id=other.id,
             hostname=other.description.hostname,
             text="not in use",
-            hint=f"to use this data: pyswarm volume adopt {_volume_ref(view, other.id, name)} {slot}",
+            hint="to use this data: "
+            f"{command_line('pyswarm volume adopt', _volume_ref(view, other.id, name), slot)}",
         )
         # A host that has joined again is among the newest nodes.
         for other in sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]
@@ -229,7 +233,10 @@ def _replacement(view: View, volume: Volume) -> str:
     if (copy := newest_copy(view, volume)) is None:
         return ""
     if volume.node_id in view.nodes:
-        return f"to see what can continue from its copies: pyswarm node failover --dry-run {volume.node_id}"
+        return (
+            "to see what can continue from its copies: "
+            f"{command_line('pyswarm node failover --dry-run', volume.node_id)}"
+        )
     what = "continue with its standby" if copy.backup is None else "restore its backup"
     return f"to {what}: {node_failover_command(view, volume) or recovery_command(view, volume, copy)}"
 
@@ -274,7 +281,7 @@ def _move_group(tx: Transaction, first: Volume, target: str, names: Collection[s
         if own not in names:
             raise FailedPrecondition(
                 f"{hostname} has no volume {own}, which is used together with {name}: copy it there, or give it "
-                f"up with 'pyswarm volume rm --force {on_host(volume.node_id, own)}'"
+                f"up with {quoted_command('pyswarm volume rm --force', on_host(volume.node_id, own))}"
             )
         if users := _users(view, target, own):
             raise FailedPrecondition(

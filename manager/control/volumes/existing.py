@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL, VOLUME_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.errors import FailedPrecondition
@@ -21,6 +22,7 @@ from pyswarm.common.types import (
     VolumeSpec,
 )
 from pyswarm.common.types.volume import RestoreState
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.validate import specs
@@ -74,7 +76,8 @@ async def record_existing(
     silent = sorted(hostnames[node_id] for node_id in answers.failed)
     warnings = [
         f"there is a volume {name} on each of {abridged(sorted(hostnames[n] for n in found), _MAX_SHOWN)}, and "
-        f"{spec.name} may start with any or none: choose with 'pyswarm volume adopt HOST/{name} {spec.name}'"
+        f"{spec.name} may start with any or none: choose with "
+        f"{quoted_command('pyswarm volume adopt', on_host('HOST', name), spec.name)}"
         for name, found in holders.items()
         if len(found) > 1 and spec.replicas <= 1
     ]
@@ -94,7 +97,8 @@ def _require_unused(view: View, spec: ServiceSpec, info: VolumeInfo, hostname: s
     if is_composes and PROJECT_LABEL not in spec.labels and not volumes_named(view, info.name):
         raise FailedPrecondition(
             f"containers on {hostname} use Docker Compose's volume {info.name}: use "
-            f"'pyswarm compose -p {stack} up --move-in', or run 'docker compose -p {stack} down' there first"
+            f"{quoted_command('pyswarm compose', option('-p', stack), 'up', option('--move-in'))}, or run "
+            f"{quoted_command('docker compose', option('-p', stack), 'down')} there first"
         )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.escaped_braces import escaped
 from pyswarm.common.docker.image_volumes import clean_path, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, STACK_LABEL
@@ -14,6 +15,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
 from pyswarm.common.types.volume import ImageMount
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.copies import removal_command
@@ -46,7 +48,10 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
         spec = VolumeSpec(name=name, labels=dict(labels))
         tx.create(Volume(id=volume_id(node_id, name), node_id=node_id, spec=spec, uid=new_id(), has_data=True))
     else:
-        raise InvalidArgument(f"name the service that is to use it, as in 'pyswarm volume adopt NODE/{name} db.1'")
+        raise InvalidArgument(
+            "name the service that is to use it, as in "
+            f"{quoted_command('pyswarm volume adopt', on_host('NODE', name), 'db.1')}"
+        )
 
 
 def adopt_anonymous(tx: Transaction, node_id: str, name: str, place: str) -> None:
@@ -75,7 +80,8 @@ def adopt_renamed(tx: Transaction, volume: Volume, mount: ImageMount, service_na
     require_idle(tx.view, volume.id)
     if tx.view.services.named(mount.service_name):
         raise VolumeInUse(
-            f"{mount.service_name} keeps data in it: remove that with 'pyswarm service rm {mount.service_name}'"
+            f"{mount.service_name} keeps data in it: remove that with "
+            f"{quoted_command('pyswarm service rm', mount.service_name)}"
         )
     if tasks_using(tx.view, volume):
         raise VolumeInUse(f"a task of {mount.service_name} is still stopping: try again")
@@ -90,7 +96,7 @@ def _give_to_slot(tx: Transaction, volume: Volume, mount: ImageMount) -> None:
         if other.spec.image_mount == mount and (mount.slot or other.node_id == volume.node_id):
             raise FailedPrecondition(
                 f"{service_name} has another volume at {mount.target}: remove the service, and give that one up "
-                f"with '{removal_command(view, other)}'"
+                f"with {in_quotes(removal_command(view, other))}"
             )
     if view.services.named(service_name):
         raise FailedPrecondition(f"{service_name} runs without it: remove it with 'pyswarm compose down' first")

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.ids import new_id
@@ -203,8 +204,9 @@ class VolumeControl:
         has_standby = volume.stored is not None and bool(volume.stored.replication.any_standby_id)
         if has_standby and (is_lost or failed is not None) and not force:
             raise FailedPrecondition(
-                f"remove {volume.name}: its standby may be the last copy; continue with it by 'pyswarm volume "
-                f"failover {on_host(volume.hostname, volume.name)}', or give the volume up with --force"
+                f"remove {volume.name}: its standby may be the last copy; continue with it by "
+                f"{quoted_command('pyswarm volume failover', on_host(volume.hostname, volume.name))}, or give "
+                "the volume up with --force"
             )
         try:
             if failed is not None:

@@ -12,12 +12,14 @@ and needs that permission.
 import re
 from collections.abc import Iterable, Mapping
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.volume_drivers import local_options
 from pyswarm.common.errors import AlreadyExists, InvalidArgument, PermissionDenied, PyswarmError
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Service, ServiceSpec, VolumeInfo, VolumeQuery
 from pyswarm.common.types.container import Mount
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import engine_options
 from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.isolation import isolated_stacks
@@ -116,10 +118,9 @@ def _conflict(volume: VolumeInfo, asked: Mapping[str, str], hostname: str) -> st
         present = {"fs": volume.usage.file_system} if "fs" in asked and volume.usage.file_system else {}
         wanted |= {"fs": asked["fs"].strip().lower()} if present else {}
     elif "size" in asked and not present and not wanted:
-        return (
-            f"volume {name} is on {hostname} without a size: give it one with "
-            f"'pyswarm volume update {hostname}/{name} --size {excerpt(asked['size'])}'"
-        )
+        size = option("--size", excerpt(asked["size"]))
+        update = quoted_command("pyswarm volume update", on_host(hostname, name), size)
+        return f"volume {name} is on {hostname} without a size: give it one with {update}"
     elif "size" in asked:
         wanted["size"] = asked["size"]
     if present == wanted:

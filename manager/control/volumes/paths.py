@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import MAX_PATHS, is_within
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PermissionDenied, VolumeInUse
@@ -179,8 +180,8 @@ def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
         ref, hostname = volume_ref(view, next(v for v in own if v.spec.name == record)), node.description.hostname
         raise FailedPrecondition(
             f"{service_name} keeps its data in {ref}, and may share it: once no deployed service rules "
-            f"{hostname} out, move that with 'pyswarm volume move {ref} {hostname}', or use what {hostname} has "
-            f"with 'pyswarm volume adopt {on_host(hostname, record)}'"
+            f"{hostname} out, move that with {quoted_command('pyswarm volume move', ref, hostname)}, or use what "
+            f"{hostname} has with {quoted_command('pyswarm volume adopt', on_host(hostname, record))}"
         )
 
 
@@ -191,7 +192,7 @@ def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
     if info.state is PathState.DATA and _is_outdated(view, node.id, path):
         raise FailedPrecondition(
             f"{ref} has data from before a move or a failover: rename it there, or continue with it after "
-            f"'pyswarm volume adopt {ref}'"
+            f"{quoted_command('pyswarm volume adopt', ref)}"
         )
 
 

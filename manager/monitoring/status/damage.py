@@ -3,12 +3,13 @@
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.types.backup import Backup, BackupState
 from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
 from pyswarm.manager.volume_data.backups import damage, records, redundancy
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
 from pyswarm.manager.volume_data.operations.steps import EVICTION, title
@@ -42,7 +43,7 @@ def damage_problems(view: View) -> Iterator[Problem]:
                 since=attempt.updated_at,
                 cause=sentence(attempt.error),
                 remedy="Check the backup store, then verify the newest backup.",
-                commands=(command("backup", "verify", newest.original_id[:12]),),
+                commands=(command_line("pyswarm backup verify", newest.original_id[:12]),),
             )
 
 
@@ -62,7 +63,7 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
                 since=own[0].created_at,
                 cause=sentence(own[-1].warnings[0]) + earlier,
                 remedy="Free some disk space there, add a node, or add a store with 'pyswarm backup store add'.",
-                commands=(command("backup", "ls"),),
+                commands=(command_line("pyswarm backup ls"),),
             )
     failed = {
         k: op for k, op in latest_operations(view, records.COPY).items() if op.state is OperationState.FAILED
@@ -79,7 +80,7 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
                 since=attempt.updated_at,
                 cause=f"The {title(attempt)} has failed: {attempt.error.rstrip('.')}.",
                 remedy="Check both hosts and their free space. The copy is tried again every ten minutes.",
-                commands=(command("backup", "ls", spec.name),),
+                commands=(command_line("pyswarm backup ls", spec.name),),
             )
 
 
@@ -98,11 +99,11 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
         name, hostname = volume.spec.name, node_name(node)
         if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
-            commands.append(command("volume", "backup", on_host(node_ref(view, node), name)))
+            commands.append(command_line("pyswarm volume backup", on_host(node_ref(view, node), name)))
     intact |= {backup.original_id for backup in bad if backup.may_be_intact}
     if lost := list(dict.fromkeys(each.original_id[:12] for each in bad if each.original_id not in intact)):
         remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
-        commands.append(command("backup", "rm", *lost))
+        commands.append(command_line("pyswarm backup rm", *lost))
     counts = ((sum(backup.state is state for backup in bad), word) for state, word in _WORDS.items())
     found = ", ".join(f"{count} {word}" for count, word in counts if count)
     holder = view.nodes.get(newest.repository.node_id)

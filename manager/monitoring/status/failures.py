@@ -3,9 +3,10 @@
 import re
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
-from pyswarm.manager.monitoring.status.wording import command, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 
 # Agents of all releases report these in a task's error.
 _NO_IMAGE = "No such image"
@@ -32,14 +33,15 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     """Explains the end of ``task``, which ran on ``host``."""
     name, status = service.spec.name, task.status
     error = (status.err or status.message).removeprefix("task: ")
-    logs, tasks = command("service", "logs", "--tail", "50", name), command("service", "ps", "--no-trunc", name)
+    logs = command_line("pyswarm service logs --tail 50", name)
+    tasks = command_line("pyswarm service ps --no-trunc", name)
     if error.startswith(_NO_IMAGE):
         image = task.spec.container_spec.image
         return Explanation(
             "cannot get its image",
             f"Node {host} cannot pull the image {image}.",
             "Correct the image's name or tag, or push the image. For a private registry, run 'pyswarm login'.",
-            (command("service", "update", "--image", "IMAGE", name),),
+            (command_line("pyswarm service update --image IMAGE", name),),
             error.removeprefix(f"{_NO_IMAGE}: {image}").removeprefix(": "),
         )
     if _OUT_OF_MEMORY in error:
@@ -55,7 +57,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
             is_in_application=True,
         )
     if error.startswith(_EVICTED):
-        raise_limit = command("service", "update", "--limit-disk", "SIZE", name)
+        raise_limit = command_line("pyswarm service update --limit-disk SIZE", name)
         cause = f"The task was stopped on {host}: {error.removeprefix(_EVICTED)}."
         return Explanation(
             "exceeds its disk limit", cause, "Write to a volume, or raise the limit.", (raise_limit,)
@@ -93,9 +95,11 @@ def _out_of_memory(name: str, task: Task, host: str) -> Explanation:
     if limit_bytes:
         cause = f"The kernel killed it on {host} at its memory limit of {human_bytes(limit_bytes)}."
         remedy = "Raise the limit, or make the application use less."
-        option = ("--limit-memory", f"{2 * limit_bytes // _MIB}M")
+        memory = option("--limit-memory", f"{2 * limit_bytes // _MIB}M")
     else:
         cause = f"The kernel killed it, as node {host} had no memory left."
         remedy = "Reserve the memory that it needs, so that it gets a node with enough."
-        option = ("--reserve-memory", "SIZE")
-    return Explanation("runs out of memory", cause, remedy, (command("service", "update", *option, name),))
+        memory = option("--reserve-memory", "SIZE")
+    return Explanation(
+        "runs out of memory", cause, remedy, (command_line("pyswarm service update", memory, name),)
+    )

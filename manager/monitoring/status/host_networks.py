@@ -3,12 +3,13 @@ tracking table, and an address that two machines have. Pure."""
 
 from collections.abc import Iterator, Mapping
 
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.types import Node, NodeState
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name
+from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr
 
 
@@ -61,7 +62,7 @@ def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:
         title=title,
         cause=f"{cause}, so packets between hosts go astray.",
         remedy=f"{remedy} Then check again.",
-        commands=(command("network", "check"),),
+        commands=(command_line("pyswarm network check"),),
     )
 
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Collection
 
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.types import Service, TaskState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command
 from pyswarm.manager.tasks.images.holders import holders
 
 
@@ -51,5 +51,5 @@ def _problem(service: Service) -> Problem:
         title=f"{'Job' if service.spec.mode.is_job else 'Service'} {name} has lost its image",
         cause=f"No host has the deployed image {image} any more, as after 'docker image prune -a'. {effect}.",
         remedy=remedy,
-        commands=() if is_build else (command("service", "update", "--image", image, name),),
+        commands=() if is_build else (command_line("pyswarm service update", option("--image", image), name),),
     )

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
@@ -35,7 +36,7 @@ def _of_path(view: View, volume: Volume, problem: Problem) -> Problem:
         title=f"{path} is missing on {hostname}",
         cause=f"{cause} Its tasks wait, rather than start without their data.",
         remedy=" Or ".join(
-            [f"{first}, and its tasks start.", *(f"{what} with '{command}'." for what, command in ways)]
+            [f"{first}, and its tasks start.", *(f"{what} with {in_quotes(command)}." for what, command in ways)]
         ),
         commands=(),
     )
@@ -46,7 +47,10 @@ def _problem(view: View, volume: Volume) -> Problem:
     remedy, command = "It has no standby or backup within reach. Put it back on its host, or start empty.", removal
     if ways := recoveries(view, volume):
         (first, command), *others = ways
-        rest = [*(f"{what} with '{other}'" for what, other in others), f"start empty with '{removal}'"]
+        rest = [
+            *(f"{what} with {in_quotes(other)}" for what, other in others),
+            f"start empty with {in_quotes(removal)}",
+        ]
         if _newer_node(view, volume) is not None:
             rest = []
         remedy = " Or ".join([sentence(first), *(f"{each}." for each in rest)])

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.nodes.disk_space import is_nearly_full, lacks_inodes
 from pyswarm.common.nodes.reboots import is_rebooting
 from pyswarm.common.security.credentials import is_locked
@@ -15,7 +16,7 @@ from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, node_ref, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
@@ -78,7 +79,7 @@ def leader_problem(
         cause=cause,
         remedy=remedy,
         last_resort=last_resort,
-        commands=(command("swarm", "init", "--force-new-cluster"),) if last_resort else (),
+        commands=(command_line("pyswarm swarm init --force-new-cluster"),) if last_resort else (),
     )
 
 
@@ -87,7 +88,6 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
     ordered = sorted(inactive, key=node_name)
     names, is_one = abridged([*map(node_name, ordered)], MAX_NAMED), len(ordered) == 1
     state = " or ".join(sorted({why_closed(node) for node in ordered}))
-    activate = ("node", "update", "--availability", "active")
     return Problem(
         id=INACTIVE_PROBLEM_ID,
         severity=Severity.ERROR,
@@ -96,7 +96,10 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
         title=f"Node {names} is {state}" if is_one else f"Nodes {names} are {state}",
         cause=f"{'It takes' if is_one else 'They take'} no new tasks, and no other node can run these services.",
         remedy=f"Activate {'it' if is_one else 'one or more of them'}, or add a node.",
-        commands=tuple(command(*activate, node_ref(view, node)) for node in ordered[:MAX_NAMED]),
+        commands=tuple(
+            command_line("pyswarm node update --availability active", node_ref(view, node))
+            for node in ordered[:MAX_NAMED]
+        ),
     )
 
 
@@ -146,15 +149,15 @@ def _if_gone(
 ) -> Advice:
     """What replaces a lost node. Removing it is advised only if no copy could take the place of its data."""
     if plan is None and any(newest_copy(view, each) for each in stranded):
-        return Advice("see what can continue without it", (command("node", "failover", "--dry-run", ref),))
+        return Advice("see what can continue without it", (command_line("pyswarm node failover --dry-run", ref),))
     advice = advice_for(view, plan) if plan is not None else None
     if advice is not None and advice.commands:
         return advice
-    demote = (command("node", "demote", ref),) if is_manager else ()
+    demote = (command_line("pyswarm node demote", ref),) if is_manager else ()
     text = "remove it; its data has no backup elsewhere" if stranded else "remove it"
     if backups := redundancy.only_on(view, view.nodes.find(ref).id):
         text += f"; only it has {records.summary(backups)}"
-    removal = command("node", "rm", *(["--force"] if stranded or backups else []), ref)
+    removal = command_line("pyswarm node rm --force" if stranded or backups else "pyswarm node rm", ref)
     # Services wait for their volumes also after the node is removed.
     needed = [removal_command(view, each) for each in stranded if is_needed(view, each)][:MAX_NAMED]
     if needed:
@@ -188,7 +191,7 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         found.append(("role", f"Manager {name} is unreachable", cause, doctor))
     if is_rebooting(node):
         cause = "Until that has finished, it gets no DNS records, and may be drained."
-        remedy = f"If 'pyswarm node reboot {name}' no longer runs, run it again."
+        remedy = f"If {quoted_command('pyswarm node reboot', name)} no longer runs, run it again."
         found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
     if about.proxy_error:
         found.append(("proxy", f"The HTTPS proxy does not work on {name}", sentence(about.proxy_error), doctor))

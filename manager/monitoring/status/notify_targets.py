@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.types.notify import HEARTBEAT, failure_id
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 
 
 def delivery_problems(view: View) -> Iterator[Problem]:
@@ -13,9 +14,10 @@ def delivery_problems(view: View) -> Iterator[Problem]:
     for target in view.cluster.notifications.targets if view.cluster is not None else ():
         if not target.error:
             continue
-        title, setter = f"Notifications to {target.name} fail", f"notify add {target.name} URL"
+        title = f"Notifications to {target.name} fail"
+        setter = quoted_command("pyswarm notify add", target.name, "URL")
         if target.name == HEARTBEAT:
-            title, setter = "Calls of the heartbeat URL fail", "swarm update --heartbeat-url URL"
+            title, setter = "Calls of the heartbeat URL fail", "'pyswarm swarm update --heartbeat-url URL'"
         yield Problem(
             id=failure_id(target.name),
             severity=Severity.WARNING,
@@ -24,6 +26,6 @@ def delivery_problems(view: View) -> Iterator[Problem]:
             title=title,
             since=target.failing_since,
             cause=f"{sentence(target.error)} The leader keeps trying.",
-            remedy=f"Let all managers reach the server, or correct the URL with 'pyswarm {setter}'. Then test it.",
-            commands=(command("notify", "test", target.name),),
+            remedy=f"Let all managers reach the server, or correct the URL with {setter}. Then test it.",
+            commands=(command_line("pyswarm notify test", target.name),),
         )

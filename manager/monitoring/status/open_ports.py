@@ -1,5 +1,6 @@
 """The published ports that everybody may reach, and probably should not. Pure."""
 
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
 from pyswarm.common.domains.labels import labels_of
 from pyswarm.common.services.published_ports import OPEN_PORT_REMEDY, open_databases
@@ -7,7 +8,6 @@ from pyswarm.common.types import Service
 from pyswarm.common.types.status import OpenPort
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.failures import Explanation
-from pyswarm.manager.monitoring.status.wording import command
 
 MAX_OPEN_PORTS = 50
 
@@ -41,5 +41,5 @@ def ignored_label(service: Service) -> Explanation | None:
         "publishes its ports to everybody",
         f"An earlier release has stored {PORTS_ALLOW_LABEL} without applying it.",
         "Once all nodes are upgraded, any update applies the label.",
-        (command("service", "update", service.spec.name),),
+        (command_line("pyswarm service update", service.spec.name),),
     )

@@ -6,6 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
 from pyswarm.common.types.domain_status import DomainState
@@ -42,7 +43,7 @@ from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problem
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 from pyswarm.manager.monitoring.status.unrestorable import unrestorable_problems
 from pyswarm.manager.monitoring.status.unsent import unsent_problems
-from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.why import why_certificate
@@ -339,7 +340,7 @@ def _certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
             cause=sentence(found.text),
             detail=found.detail,
             remedy=remedy if failure is None else f"{remedy} Then try again.",
-            commands=() if failure is None else (command("domain", "renew", name),),
+            commands=() if failure is None else (command_line("pyswarm domain renew", name),),
             affected=tuple(sorted(services)) if is_failed else (),
         )
 

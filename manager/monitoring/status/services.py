@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.image_volumes import without_volumes
 from pyswarm.common.types import EPOCH, Service, ServiceStatus, Task, TaskDiagnosis, TaskState, UpdateStatus
 from pyswarm.common.types.status import Problem, Severity
@@ -21,7 +22,7 @@ from pyswarm.manager.monitoring.status.slots import (
     schedule_troubles,
     slot_troubles,
 )
-from pyswarm.manager.monitoring.status.wording import command, node_name, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -130,14 +131,17 @@ def _failure(view: View, service: Service, task: Task, *, is_repeated: bool) -> 
 def _explain(
     view: View, service: Service, trouble: SlotTrouble, placement: TaskDiagnosis | None, now: datetime
 ) -> Explanation:
-    task, why = trouble.task, command("service", "why", service.spec.name)
+    task, why = trouble.task, command_line("pyswarm service why", service.spec.name)
     if trouble.symptom is Symptom.FAILING:
         return explain_trouble(view, service, trouble)
     if trouble.symptom is Symptom.UNPLACED:
         return _unplaced(service, task, placement)
     if trouble.symptom is Symptom.PAUSED:
         node = view.nodes.get(task.node_id)
-        remedy = f"Run 'docker unpause {task.container_name}' on {node_name(node) if node else 'its host'}."
+        remedy = (
+            f"Run {quoted_command('docker unpause', task.container_name)} on "
+            f"{node_name(node) if node else 'its host'}."
+        )
         return Explanation("has a paused task", f"Task {task.name} gets no new connections.", remedy)
     if trouble.symptom is Symptom.OVERDUE:
         name = service.spec.name
@@ -145,7 +149,10 @@ def _explain(
             "is still running when its next run is due",
             f"Task {task.name} has not ended, and no other run begins until it has.",
             "See what it does. If it hangs, stop it and begin a new run. If not, give the schedule more time.",
-            (command("service", "logs", "--tail", "50", name), command("service", "update", "--force", name)),
+            (
+                command_line("pyswarm service logs --tail 50", name),
+                command_line("pyswarm service update --force", name),
+            ),
         )
     if task.waiting_for:
         cause = f"Task {task.name} is {task.waiting_for}."
@@ -159,7 +166,7 @@ def _explain(
 
 def _unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> Explanation:
     name, what = service.spec.name, "has no node to run on"
-    why = command("service", "why", name)
+    why = command_line("pyswarm service why", name)
     if placement is None or not placement.rejections:
         return Explanation(what, sentence(task.status.err), "See what each node lacks.", (why,))
     first = placement.rejections[0]
@@ -177,7 +184,10 @@ def _unmet_constraints(service: Service, detail: str) -> Explanation:
         "has no node to run on",
         f"No node meets its constraints: {', '.join(constraints)}.",
         "Label or add a node that meets them, or remove a constraint.",
-        tuple(command("service", "update", "--constraint-rm", each, service.spec.name) for each in suspect[:1]),
+        tuple(
+            command_line("pyswarm service update", option("--constraint-rm", each), service.spec.name)
+            for each in suspect[:1]
+        ),
         detail,
     )
 
@@ -186,7 +196,7 @@ def _no_node(view: View, service: Service, why: str) -> Explanation:
     if not any(map(Fitness(service, {}).meets_constraints, view.nodes.values())):
         return _unmet_constraints(service, "")
     remedy = "Make a node available that meets its constraints and can run its image."
-    return Explanation("has no node to run on", sentence(why), remedy, (command("node", "ls"),))
+    return Explanation("has no node to run on", sentence(why), remedy, (command_line("pyswarm node ls"),))
 
 
 def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Explanation:
@@ -195,7 +205,7 @@ def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Expla
     name, facts = service.spec.name, [told.cause]
     if has_given_up(task):
         facts.append(sentence(f"it is {task.stop_reason}"))
-        again = command("service", "update", "--force", name)
+        again = command_line("pyswarm service update --force", name)
         told = told._replace(remedy=f"{told.remedy} Then start it again.", commands=(*told.commands, again))
     elif task.restarts > 1:
         facts.append(f"Task {task.name} was restarted {task.restarts} times.")
@@ -204,7 +214,7 @@ def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Expla
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
     if service.previous_spec is not None and _state(service) in (rollback.UPDATING, rollback.PAUSED):
-        back = command("service", "rollback", name)
+        back = command_line("pyswarm service rollback", name)
         told = told._replace(remedy=f"{told.remedy} Or undo the update.", commands=(*told.commands, back))
     return told._replace(cause=" ".join(facts))
 
@@ -234,7 +244,7 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
         if task.created_at <= update.started_at and without_volumes(task.spec) != service.spec.task_template
     )
     if failed is None:
-        tasks = command("service", "ps", "--no-trunc", name)
+        tasks = command_line("pyswarm service ps --no-trunc", name)
         told = Explanation("was rolled back", sentence(update.message), "Fix the update, and repeat it.", (tasks,))
     else:
         told = _failure(view, service, failed, is_repeated=False)
@@ -246,8 +256,8 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
     """The old tasks still run, as the new one has failed before it replaced any."""
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
-    commands = [command("service", "update", "--force", name)]
-    commands += [command("service", "rollback", name)] if service.previous_spec is not None else []
+    commands = [command_line("pyswarm service update --force", name)]
+    commands += [command_line("pyswarm service rollback", name)] if service.previous_spec is not None else []
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if without_volumes(task.spec) == service.spec.task_template)
     if failed is None:

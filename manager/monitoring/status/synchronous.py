@@ -3,12 +3,13 @@
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.types import NodeRole, NodeState, Volume
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
+from pyswarm.manager.monitoring.status.wording import node_name, node_ref
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.groups import Group, Groups
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
@@ -56,7 +57,9 @@ def service_notes(view: View, service_id: str) -> Iterator[str]:
         status = volume.replication.sync_status
         is_used = any(claim.service_id == service_id for claim in volume.claims)
         if status is not None and is_used and (found := _waiting(view, volume, status)) is not None:
-            advice = f" {found.last_resort.rstrip('.')}: '{found.commands[0]}'" if found.last_resort else ""
+            advice = (
+                f" {found.last_resort.rstrip('.')}: {in_quotes(found.commands[0])}" if found.last_resort else ""
+            )
             yield f"volume {volume.spec.name} {found.what}. {found.cause} {found.remedy}{advice}".rstrip(".")
 
 
@@ -110,23 +113,25 @@ def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
     if is_gone(view, volume.node_id):
         last_resort = "If that is impossible, see with which copy it can continue."
         node = view.nodes.get(volume.node_id)
-        commands = (command("node", "failover", "--dry-run", node_ref(view, node) if node else volume.node_id),)
+        commands = (
+            command_line("pyswarm node failover --dry-run", node_ref(view, node) if node else volume.node_id),
+        )
     elif standby_id(volume):
         last_resort = "Only if that is impossible, continue with the copy that is left, which may lack writes."
-        commands = (command("volume", "failover", volume_ref(view, volume)),)
+        commands = (command_line("pyswarm volume failover", volume_ref(view, volume)),)
     return _Finding("waits", cause, remedy, commands, last_resort, Severity.ERROR)
 
 
 def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
     standby, condition = name_of_node(view, standby_id(volume)), status.condition
-    inspect = (command("volume", "inspect", volume_ref(view, volume)),)
+    inspect = (command_line("pyswarm volume inspect", volume_ref(view, volume)),)
     what, replaced = "has no current standby", "After 5 minutes, another node gets a copy."
     if condition is Condition.RESYNCHRONIZING:
         cause = f"The copy on {standby} lacks {human_bytes(status.out_of_sync_bytes)}. {_ALONE}"
         return _Finding("is being resynchronized", cause, "Wait until it is complete.", inspect)
     if condition is Condition.NO_HOST:
         cause = f"No node can have it ({status.detail}). {_ALONE}"
-        return _Finding(what, cause, "Repair one of these nodes, or add one.", (command("node", "ls"),))
+        return _Finding(what, cause, "Repair one of these nodes, or add one.", (command_line("pyswarm node ls"),))
     if condition is Condition.STANDBY_ERROR:
         cause = f"Node {standby} says: {status.detail}. {_ALONE}"
         return _Finding(what, cause, f"Run 'pyswarm doctor' on {standby}. {replaced}", inspect)
@@ -177,11 +182,15 @@ def _at_risk(view: View, group: Group) -> _Finding | None:
 
 
 def _update(view: View, volume: Volume) -> str:
-    return command("volume", "update", "--standby", "sync", volume_ref(view, volume))
+    return command_line("pyswarm volume update --standby sync", volume_ref(view, volume))
 
 
 def _promote(view: View) -> tuple[str, ...]:
     needed = 3 - len(view.nodes.managers())
     ready = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
     workers = sorted((node for node in ready if node.spec.role is NodeRole.WORKER), key=node_name)[:needed]
-    return (command("node", "promote", *(node_ref(view, n) for n in workers)),) if len(workers) == needed else ()
+    return (
+        (command_line("pyswarm node promote", *(node_ref(view, n) for n in workers)),)
+        if len(workers) == needed
+        else ()
+    )

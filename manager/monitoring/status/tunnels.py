@@ -4,12 +4,13 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import abridged
 from pyswarm.common.types import NodeState
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, node_name
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
 
 #: Beyond so many hosts, the fault is in the network as a whole, and naming more of them does not help.
 MAX_BLAMED = 5
@@ -47,7 +48,7 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
             "Their tasks cannot reach each other.",
             remedy=f"Allow {_ports(view, paths[0].kind)} between these hosts in all firewalls, starting with "
             f"that of {name}. Then check again.",
-            commands=(command("network", "check"),),
+            commands=(command_line("pyswarm network check"),),
         )
         yield ends, problem
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Set
 
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
@@ -9,7 +10,7 @@ from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.paths import inclusion
@@ -49,10 +50,10 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
 
 def _schedule_command(view: View, volume: Volume) -> str:
     if volume.claims and not defaults.has_own_interval(volume) and not defaults.swarm_interval_s(view):
-        return command("swarm", "update", "--volume-backup-every", "1h")
-    pause = () if has_snapshots(volume.settings) else ("--backup-max-pause", "30s")
+        return command_line("pyswarm swarm update --volume-backup-every 1h")
+    pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "30s")]
     ref = on_host(node_ref(view, view.nodes.find(volume.node_id)), volume.spec.name)
-    return command("volume", "update", "--backup-every", "1d", *pause, ref)
+    return command_line("pyswarm volume update --backup-every 1d", *pause, ref)
 
 
 def _paths(view: View) -> Iterator[Unprotected]:

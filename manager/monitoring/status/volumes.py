@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
-from functools import partial
 
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationState
@@ -13,7 +13,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import defaults, protection, records
@@ -51,7 +51,7 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
         title=f"Volume {name} on {node_name(node)} is {'full' if is_full else 'nearly full'}",
         cause=f"{used} of its {human_bytes(size_bytes)} is used{', so writes fail' if is_full else ''}.",
         remedy="Grow the volume, which needs no restart, or delete files in it.",
-        commands=(command("volume", "update", "--size", f"{2 * size_bytes // _MIB}M", ref),),
+        commands=(command_line("pyswarm volume update", option("--size", f"{2 * size_bytes // _MIB}M"), ref),),
     )
 
 
@@ -104,35 +104,38 @@ def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
 
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
-    update = partial(command, "volume", "update", on_host(node_ref(view, node), volume.spec.name))
-    pause = () if has_snapshots(volume.settings) else ("--backup-max-pause", "5m")
+    ref = on_host(node_ref(view, node), volume.spec.name)
+    pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
     if volume.unprotected is Obstacle.NO_ROOM:
         remedy = "Free some disk space, add a node, or add a store with 'pyswarm backup store add'."
-        commands = (command("node", "ls"),)
+        commands = (command_line("pyswarm node ls"),)
     elif volume.unprotected is Obstacle.BUSY and not volume.settings.size_bytes:
-        remedy, commands = _SIZE_REMEDY, (update("--size", _suggested_size(volume)),)
+        remedy, commands = _SIZE_REMEDY, (_size_command(ref, volume),)
     else:
         remedy = "Give it a schedule of its own, which has no such limit."
-        commands = (update("--backup-every", "1d", *pause),)
+        commands = (command_line("pyswarm volume update", ref, option("--backup-every", "1d"), *pause),)
     what = "is not backed up" if "standby" in found.copies else "is unprotected"
     return _schedule_problem(node, volume, what, sentence(found.problem), remedy, commands)
 
 
 def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
-    update = partial(command, "volume", "update", on_host(node_ref(view, node), volume.spec.name))
+    ref = on_host(node_ref(view, node), volume.spec.name)
     cause = (
         f"A copy needs a longer pause than {defaults.SHORT_PAUSE_S:g} s, "
         f"so its tasks are paused once a day for up to {defaults.LONG_PAUSE_S:g} s."
     )
-    remedy, commands = _SIZE_REMEDY, (update("--size", _suggested_size(volume)),)
+    remedy, commands = _SIZE_REMEDY, (_size_command(ref, volume),)
     if volume.settings.size_bytes:
         remedy = "To accept such pauses more often, give it a schedule of its own."
-        commands = (update("--backup-every", "6h", "--backup-max-pause", "30s"),)
+        schedule = option("--backup-every", "6h"), option("--backup-max-pause", "30s")
+        commands = (command_line("pyswarm volume update", ref, *schedule),)
     return _schedule_problem(node, volume, "is backed up only once a day", cause, remedy, commands)
 
 
-def _suggested_size(volume: Volume) -> str:
-    return f"{2 * volume.exceeded_pause.size_bytes // _GIB + 1}G"
+def _size_command(ref: str, volume: Volume) -> str:
+    """Returns the command that gives the volume a size with room for twice its data."""
+    size = f"{2 * volume.exceeded_pause.size_bytes // _GIB + 1}G"
+    return command_line("pyswarm volume update", ref, option("--size", size))
 
 
 def _schedule_problem(
@@ -161,7 +164,7 @@ def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: st
         since=since,
         cause=cause,
         remedy="Check the backup store and the node's free space, then make a backup.",
-        commands=(command("volume", "backup", on_host(node_ref(view, node), name)),),
+        commands=(command_line("pyswarm volume backup", on_host(node_ref(view, node), name)),),
     )
 
 
@@ -184,5 +187,5 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         since=state.copied_at,
         cause=f"The copy was not made: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
-        commands=(command("volume", "inspect", on_host(node_ref(view, node), name)),),
+        commands=(command_line("pyswarm volume inspect", on_host(node_ref(view, node), name)),),
     )

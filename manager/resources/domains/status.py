@@ -6,10 +6,10 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.domains.labels import PROXY_LABEL, format_domain, may_run_proxy, protection_of, wildcard_of
-from pyswarm.common.domains.protection import shell_word
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
 from pyswarm.common.types.domain_certificate import CertifiedKey
@@ -57,10 +57,11 @@ class DomainStatuses:
 
     def of_closed(self, closed: ClosedPath) -> DomainStatus:
         """The status of a path that has lost its service."""
+        release = quoted_command("pyswarm domain release", str(closed.domain))
         problem = DomainProblem(
             DomainState.CLOSED,
             f"clients get 403, as {closed.service_name} no longer protects it: see 'pyswarm domain release'",
-            hint=f"give a service this path, or run 'pyswarm domain release {shell_word(str(closed.domain))}'",
+            hint=f"give a service this path, or run {release}",
         )
         name, records = closed.domain.name, self._view.domain_certificates
         if (name not in records or not records.find(name).is_used) and wildcard_of(name) in records:
@@ -98,7 +99,8 @@ class DomainStatuses:
             yield DomainProblem(
                 DomainState.WARNING,
                 f"everybody is served, as release 0.3 has ignored {' and '.join(labels)}",
-                hint=f"any update applies the labels: 'pyswarm service update {service.spec.name}'",
+                hint="any update applies the labels: "
+                f"{quoted_command('pyswarm service update', service.spec.name)}",
             )
 
 
@@ -118,14 +120,12 @@ def why_port(task: Task, domain: Domain, listeners: Sequence[Listener]) -> Domai
         text = f"task {task.name} listens on port {port} of its loopback address only"
         hint = "have it listen on 0.0.0.0"
     elif reachable:
-        has_own = str(domain) in task.domain_target.ports
-        option = (
-            f"--domain-add {shell_word(format_domain(domain, reachable[0]))}"
-            if has_own
-            else f"--domain-port {reachable[0]}"
-        )
-        command = f"pyswarm service update {option} {task.service_name}"
-        hint = f"it listens on {abridged([str(number) for number in reachable])}: '{command}'"
+        if str(domain) in task.domain_target.ports:
+            new_port = option("--domain-add", format_domain(domain, reachable[0]))
+        else:
+            new_port = option("--domain-port", str(reachable[0]))
+        update = quoted_command("pyswarm service update", new_port, task.service_name)
+        hint = f"it listens on {abridged([str(number) for number in reachable])}: {update}"
     else:
         hint = "it listens on no port that the proxy can reach; see 'pyswarm service logs'"
     return DomainProblem(DomainState.UNAVAILABLE, text, hint=hint)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume
@@ -108,25 +109,29 @@ def volume_ref(view: View, volume: Volume) -> str:
 def recovery_command(view: View, volume: Volume, copy: Copy) -> str:
     """The command that replaces a lost volume by the copy."""
     if copy.backup is None:
-        return f"pyswarm volume failover {volume_ref(view, volume)}"
+        return command_line("pyswarm volume failover", volume_ref(view, volume))
     if is_gone(view, volume.node_id):
-        return f"pyswarm backup recover {volume.node_id}"
-    return f"pyswarm volume restore --replace {copy.backup.original_id} {volume_ref(view, volume)}"
+        return command_line("pyswarm backup recover", volume.node_id)
+    return command_line("pyswarm volume restore --replace", copy.backup.original_id, volume_ref(view, volume))
 
 
 def removal_command(view: View, volume: Volume) -> str:
     """The command that gives up a volume, so that its tasks start with an empty one."""
     needs_force = is_gone(view, volume.node_id) or (volume.is_missing and volume.replication.any_standby_id)
-    return f"pyswarm volume rm {'--force ' if needs_force else ''}{volume_ref(view, volume)}"
+    return command_line(
+        "pyswarm volume rm --force" if needs_force else "pyswarm volume rm", volume_ref(view, volume)
+    )
 
 
 def remedies(view: View, volume: Volume) -> str:
     """What a user can do about a volume that its tasks cannot get to: move it or, if it is lost, continue with the
     newest copy; or start empty."""
-    removal = f"start empty with '{removal_command(view, volume)}'"
+    removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not is_lost(view, volume):
-        return f"move it with 'pyswarm volume move {volume_ref(view, volume)} NODE', or {removal}"
-    if ways := [f"{what} with '{command}'" for what, command in recoveries(view, volume)]:
+        return (
+            f"move it with {quoted_command('pyswarm volume move', volume_ref(view, volume), 'NODE')}, or {removal}"
+        )
+    if ways := [f"{what} with {in_quotes(command)}" for what, command in recoveries(view, volume)]:
         return ", or ".join([*ways, removal])
     return f"it has no standby or backup{' within reach' if copies_of(view, volume) else ''}; {removal}"
 
@@ -152,7 +157,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
         if copy.backup is None and (other := _without_copy(view, volume)) is not None:
             # The failover is refused until then.
             removal = removal_command(view, other)
-            what = f"give up {other.spec.name}, which has no copy, with '{removal}' and then {what}"
+            what = f"give up {other.spec.name}, which has no copy, with {in_quotes(removal)} and then {what}"
         command = node_failover_command(view, volume) or recovery_command(view, volume, copy)
         ways.append((what, command))
     if volume.node_id in found:
@@ -165,7 +170,7 @@ def later_epoch_command(view: View, volume: Volume) -> str:
     states = (each.replication for each in group_of(view, volume).beside_first)
     has_all = all((s.newer_node_id or s.any_standby_id) == volume.replication.newer_node_id for s in states)
     of_node = "" if has_all else node_failover_command(view, volume)
-    return of_node or f"pyswarm volume failover {volume_ref(view, volume)}"
+    return of_node or command_line("pyswarm volume failover", volume_ref(view, volume))
 
 
 def _without_copy(view: View, volume: Volume) -> Volume | None:
@@ -192,8 +197,8 @@ def node_failover_command(view: View, volume: Volume) -> str:
     in_place = {each.node_id for each in volumes if not is_lost(view, each)}
     if in_place and len(in_place | {copy.node_id for copy in copies if copy and copy.backup is None}) > 1:
         return ""
-    return f"pyswarm node failover {volume.node_id}"
+    return command_line("pyswarm node failover", volume.node_id)
 
 
 def _adoption(view: View, volume: Volume) -> str:
-    return f"pyswarm volume adopt {volume_ref(view, volume)}"
+    return command_line("pyswarm volume adopt", volume_ref(view, volume))

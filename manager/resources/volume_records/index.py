@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume, VolumeSpec
 from pyswarm.common.types.volume import RestoreState, TaskVolume
 from pyswarm.common.volumes.names import on_host
@@ -177,8 +178,8 @@ class VolumeIndex:
                 return f"volume {name} is missing on {host}{self._advice(volume)}"
             if len(hosts := sorted(_host(each, find) for each in volumes if each.spec.name == name)) > 1:
                 return (
-                    f"there is a volume {name} on each of {', '.join(hosts)}: remove those with the wrong data by "
-                    f"'pyswarm volume rm {on_host('HOST', name)}'"
+                    f"there is a volume {name} on each of {', '.join(hosts)}: remove those with the wrong data "
+                    f"by {quoted_command('pyswarm volume rm', on_host('HOST', name))}"
                 )
         if len({volume.node_id for volume in volumes}) > 1:
             where = ", ".join(f"{volume.spec.name} on {_host(volume, find)}" for volume in volumes)
@@ -204,10 +205,11 @@ class VolumeIndex:
         target = min(volumes, key=lambda v: (bool(why_closed(find(v.node_id))), bool(self._taken(v, volumes))))
         if (other := next((volume for volume in volumes if volume.node_id != target.node_id), None)) is None:
             return ""
-        move, host = f"pyswarm volume move {on_host(_host(other, find), other.spec.name)}", _host(target, find)
+        ref, host = on_host(_host(other, find), other.spec.name), _host(target, find)
         if name := self._taken(target, volumes):
-            return f": {host} has another volume {name}, so bring them to a third node, first with '{move} NODE'"
-        return f": bring them together with '{move} {host}'"
+            move = quoted_command("pyswarm volume move", ref, "NODE")
+            return f": {host} has another volume {name}, so bring them to a third node, first with {move}"
+        return f": bring them together with {quoted_command('pyswarm volume move', ref, host)}"
 
     def _taken(self, target: Volume, volumes: Sequence[Volume]) -> str:
         """The name of one of the volumes that cannot move to the target's node, which has another of that name."""
@@ -232,7 +234,7 @@ def restore_problem(volume: Volume, hostname: str) -> str:
         return f"volume {name} is being restored"
     return (
         f"the restore of volume {name} has failed: restore it again, or give it up with "
-        f"'pyswarm volume rm {on_host(hostname, name)}'"
+        f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
     )
 
 

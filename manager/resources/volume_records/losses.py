@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Volume
 from pyswarm.common.volumes.names import is_path, on_host
@@ -30,7 +31,8 @@ def remedies_of_node(view: View, node_id: str) -> list[str]:
     volumes = sorted((v for v in view.volumes.values() if v.node_id == node_id), key=lambda v: v.spec.name)
     found = [f"volume {volume.spec.name}: {remedies(view, volume)}" for volume in volumes[:MAX_SHOWN]]
     if rest := len(volumes) - len(found):
-        found.append(f"'pyswarm volume ls --filter node={node_id}' lists {rest} more")
+        listing = quoted_command("pyswarm volume ls", option("--filter", f"node={node_id}"))
+        found.append(f"{listing} lists {rest} more")
     return found
 
 
@@ -63,7 +65,7 @@ def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterato
         fates.append(f"its standby on {node.description.hostname} {fate}")
     if backup := next((copy.backup for copy in copies if copy.backup is not None), None):
         stays = "stays for seven days" if backup.expires_with_volume else "stays"
-        restore = f"pyswarm volume restore {backup.original_id} {name}"
-        fates.append(f"its newest backup {stays}: '{restore}' brings it back")
+        restore = quoted_command("pyswarm volume restore", backup.original_id, name)
+        fates.append(f"its newest backup {stays}: {restore} brings it back")
     held = f" had the data of {abridged(users, MAX_SHOWN)}" if users else " is removed"
     yield f"volume {ref}{held}; {'; '.join(fates) or 'it has no standby or backup'}"

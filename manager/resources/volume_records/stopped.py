@@ -1,5 +1,6 @@
 """Which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
 
+from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
@@ -25,7 +26,7 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
     for volume in view.volumes.values():
         if volume.replication.newer_node_id and (node := view.nodes.get(volume.replication.newer_node_id)):
             name, hostname = volume.spec.name, node.description.hostname
-            remedy = f"continue there with '{later_epoch_command(view, volume)}'"
+            remedy = f"continue there with {in_quotes(later_epoch_command(view, volume))}"
             found.append((volume, f"{HELD}failover of volume {name}, as {hostname} has a newer copy: {remedy}"))
     for volume, copy in outdated_copies(view):
         if can_set_aside(view, volume, copy):
@@ -33,7 +34,7 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
             found.append((Volume(id="", spec=volume.spec, node_id=copy.node_id), reason))
     # On a node that is gone, the reason to wait is the data that is still recorded there.
     for path, node_id in sorted(each for each in outdated_paths(view) if not is_gone(view, each[1])):
-        remedy = f"use what is there with 'pyswarm volume adopt {on_host(node_id, path)}'"
+        remedy = f"use what is there with {quoted_command('pyswarm volume adopt', on_host(node_id, path))}"
         reason = f"{HELD}failover of {path}, which is outdated on its node: {remedy}"
         found.append((Volume(id="", spec=VolumeSpec(name=path), node_id=node_id), reason))
     for volume, backup in moved_since_restore(view):
@@ -48,12 +49,12 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
 def _later_host(view: View, volume: Volume, backup: Backup) -> str:
     ref, hostname = volume_ref(view, volume), backup.spec.hostname
     if any(not node.status.is_away for node in view.nodes.named(hostname)):
-        command = f"pyswarm volume adopt {on_host(hostname, volume.spec.name)}"
+        command = quoted_command("pyswarm volume adopt", on_host(hostname, volume.spec.name))
     else:
-        command = f"pyswarm volume restore --replace {backup.original_id} {ref}"
+        command = quoted_command("pyswarm volume restore --replace", backup.original_id, ref)
     return (
-        f"as {hostname} has had it since the backup of the swarm: continue with that data by '{command}', or keep "
-        f"the earlier data with 'pyswarm volume adopt {ref}'"
+        f"as {hostname} has had it since the backup of the swarm: continue with that data by {command}, or "
+        f"keep the earlier data with {quoted_command('pyswarm volume adopt', ref)}"
     )
 
 

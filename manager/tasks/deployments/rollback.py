@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.secret_versions import split_name, version_id
 from pyswarm.common.docker.secrets_configs import FileKind, file_uses
 from pyswarm.common.domains.labels import PROXY_PORTS, read_spec
@@ -104,7 +105,7 @@ def find_target(history: Sequence[Deployment], project: str, number: int) -> Dep
     """Returns the deployment ``number``, or for 0 the last healthy one. Raises NotFound and FailedPrecondition."""
     if not history:
         raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
-    listed = f"'pyswarm compose -p {project} history' lists the deployments"
+    listed = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
     found = next((each for each in history if each.number == number), None) if number else rollback_target(history)
     if found is None and number:
         raise NotFound(f"project {project} has no deployment {number}: {listed}")

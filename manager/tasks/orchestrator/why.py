@@ -4,6 +4,7 @@ used up, a task on its way. ``scheduler.why`` explains why a task has no node. P
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import EPOCH, Node, NodeState, Service, Task, TaskDiagnosis, TaskState
 from pyswarm.manager.consensus.state.taskhistory import held_for
 from pyswarm.manager.tasks.orchestrator import actions as act
@@ -30,7 +31,7 @@ def why_slot(
         # A task that ends while it is held, for example because its image is missing, is replaced after its delay.
         return _ended(newest, tasks, due if is_delayed else EPOCH)
     if newest.is_wanted and status.is_paused:
-        text = f"it gets no new connections until 'docker unpause {newest.container_name}'"
+        text = f"it gets no new connections until {quoted_command('docker unpause', newest.container_name)}"
         return _about(newest, text, what=f"paused{_on(node)}", since=status.timestamp)
     if not newest.is_wanted or status.state is TaskState.RUNNING:
         return None

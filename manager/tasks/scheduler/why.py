@@ -4,11 +4,13 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.support import why_no_synchronous_volumes
 from pyswarm.common.nodes.engine_support import refusal
 from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.resources.allocator.transports import why_no_wireguard
 from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.tasks.scheduler.filters import (
@@ -161,7 +163,10 @@ def _state(node: Node) -> str:
 def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
     held = [load.node for load in nodes if load.node.spec.availability is not NodeAvailability.ACTIVE]
     if held:
-        return f"'pyswarm node update --availability active {_name(held[0])}' lets it take tasks again"
+        return (
+            f"{quoted_command('pyswarm node update --availability active', _name(held[0]))} lets it take tasks "
+            "again"
+        )
     return "they take tasks again once the managers hear from them"
 
 
@@ -201,14 +206,14 @@ def _resource_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) ->
     best, requirements = nodes[0], condition.requirements
     free, total, name = best.free, best.node.description.resources, _name(best.node)
     steps: list[str] = []
-    for option, wanted, left, there, show, unit in (
+    for flag, wanted, left, there, show, unit in (
         ("--reserve-memory", requirements.memory_bytes, free.memory_bytes, total.memory_bytes, _size, ""),
         ("--reserve-cpu", requirements.nano_cpus, free.nano_cpus, total.nano_cpus, _cpus, " CPUs"),
     ):
         if wanted > there:
-            steps.append(f"lower {option}: {name} has {show(there)}{unit} in all")
+            steps.append(f"lower {flag}: {name} has {show(there)}{unit} in all")
         elif wanted > left:
-            lower = f"lower {option} to {show(left)}, or " if left > 0 else ""
+            lower = f"lower {flag} to {show(left)}, or " if left > 0 else ""
             steps.append(f"{lower}free {show(wanted - max(left, 0))}{unit} on {name}")
     for kind, number in requirements.generic:
         left, there = best.free_generic(kind), GenericStock().free(kind, total.generic_resources)
@@ -325,7 +330,8 @@ def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot)
 
 
 def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
-    return f"use what a node has there with 'pyswarm volume adopt {_name(nodes[0].node)}:/PATH'"
+    adopt = quoted_command("pyswarm volume adopt", on_host(_name(nodes[0].node), "/PATH"))
+    return f"use what a node has there with {adopt}"
 
 
 def _share_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
@@ -349,7 +355,7 @@ def _volume_space_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot
 def _policy_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
     assert isinstance(condition, PolicyFilter)  # noqa: S101 - its own hint
     if condition.forbidden:
-        return f"'pyswarm swarm update --allow {condition.forbidden[0]}' allows it"
+        return f"{quoted_command('pyswarm swarm update', option('--allow', condition.forbidden[0]))} allows it"
     return f"{_list(condition.requirements.permissions)}: the policy allows it on other nodes only"
 
 

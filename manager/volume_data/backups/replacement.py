@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import FILE_LABEL
 from pyswarm.common.errors import FailedPrecondition
@@ -114,7 +115,8 @@ def plan(
         raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
     if volume.replication.newer_node_id:
         raise FailedPrecondition(
-            f"another node has a newer copy of volume {name}: run 'pyswarm volume failover {name}' first"
+            f"another node has a newer copy of volume {name}: run "
+            f"{quoted_command('pyswarm volume failover', name)} first"
         )
     planned = Plan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
@@ -243,9 +245,10 @@ def _node_for(view: View, volume: Volume, named: Node | None, reports: PathRepor
 
 def _standby_in_the_way(view: View, volume: Volume) -> str:
     if any(copy.backup is None for copy in copies_of(view, volume)):
-        return f"its standby is there: run 'pyswarm volume failover {volume.spec.name}' first"
+        return f"its standby is there: run {quoted_command('pyswarm volume failover', volume.spec.name)} first"
+    removal = in_quotes(removal_command(view, volume))
     return (
-        f"an incomplete standby is there: run '{removal_command(view, volume)}' while its services are removed, "
+        f"an incomplete standby is there: run {removal} while its services are removed, "
         "and restore without --replace"
     )
 
@@ -265,8 +268,8 @@ def _require_swappable(view: View, planned: Plan, other: Volume) -> None:
         partner = f"a path in {directory}" if directory else "another named volume"
         raise FailedPrecondition(f"{volume.spec.name} is swapped only with {partner}: use a backup of {ref}")
     if other.node_id != node.id:
-        command = f"pyswarm volume move {ref} {node.description.hostname}"
-        raise FailedPrecondition(f"{ref} is on another node: run '{command}' first")
+        command = quoted_command("pyswarm volume move", ref, node.description.hostname)
+        raise FailedPrecondition(f"{ref} is on another node: run {command} first")
     if its.standby or tasks_using(view, other):
         raise FailedPrecondition(f"{ref} is in use or has a standby: use a backup of it")
     if bool(own.size_bytes) != bool(its.size_bytes) or (own.size_bytes and own.file_system != its.file_system):
@@ -500,5 +503,7 @@ def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run
         name = f"{claim.service_name}.{wanted[0].slot_name}"
         if not obstacle:
             return Wait(f"task {name}")
-        warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {claim.service_name}'")
+        warnings.append(
+            f"{name} does not run yet: {obstacle}; see {quoted_command('pyswarm service why', claim.service_name)}"
+        )
     return Run((), lambda _tx, _results: steps.completed(replace(op, warnings=tuple(warnings)), op.result))

@@ -11,6 +11,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation, OperationSpec
@@ -114,7 +115,7 @@ def begin(tx: Transaction, object_id: str, token: str) -> Operation:
         switchover.request(tx, each, Intent.TAKE_OVER if has_current_standby(each) else Intent.FORCE)
     warnings = tuple(
         f"volume {each.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
-        f"both wait for 'pyswarm volume move {volume_ref(tx.view, each)} {found.target}'"
+        f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, each), found.target)}"
         for each in group.beside_first
         if each.id not in ids and not each.is_missing
     )
@@ -206,9 +207,9 @@ def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
 
 def _remedy(view: View, volume: Volume) -> str:
     if is_gone(view, volume.node_id) and (copy := newest_copy(view, volume)) and copy.backup:
-        return f"'pyswarm node failover {volume.node_id}' restores its backup beside the standby"
+        return f"{quoted_command('pyswarm node failover', volume.node_id)} restores its backup beside the standby"
     ref = on_host(hostname_of(view, volume), volume.spec.name)
-    return f"give it one, or give it up with 'pyswarm volume rm --force {ref}'"
+    return f"give it one, or give it up with {quoted_command('pyswarm volume rm --force', ref)}"
 
 
 def _require_movable(view: View, volume: Volume, target_id: str) -> None:
@@ -222,7 +223,8 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
     ):
         hostname = hostname_of(view, other)
         raise FailedPrecondition(
-            f"{hostname} has a volume {name} already: run 'pyswarm volume rm {on_host(hostname, name)}'"
+            f"{hostname} has a volume {name} already: run "
+            f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
         )
 
 

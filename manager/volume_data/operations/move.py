@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.stop_reasons import HELD
@@ -327,7 +328,10 @@ def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
         )
         if not obstacle:
             return Wait(f"task {name}")
-        warnings.append(f"{name} does not run yet: {obstacle}; see 'pyswarm service why {tasks[0].service_name}'")
+        warnings.append(
+            f"{name} does not run yet: {obstacle}; see "
+            f"{quoted_command('pyswarm service why', tasks[0].service_name)}"
+        )
 
     def lost(reason: str) -> Operation:
         old = on_host(name_of_node(view, move.source_id), move.volumes[0].name)
@@ -363,8 +367,8 @@ def _remove_source(view: View, op: Operation, move: Move) -> Run:
         return Run(cleanup(view, op) if is_staged else (), lambda _tx, _results: done, lambda _reason: done)
 
     def kept(reason: str) -> Operation:
-        command = " ".join(["pyswarm volume rm", *(on_host(source, name) for name in names)])
-        return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with '{command}'"))
+        removal = quoted_command("pyswarm volume rm", *(on_host(source, name) for name in names))
+        return replace(done, warnings=(*op.warnings, f"the old copy stays ({reason}); remove it with {removal}"))
 
     if is_gone(view, move.source_id) or is_gone(view, move.target_id):
         down = source if is_gone(view, move.source_id) else target

@@ -12,10 +12,10 @@
 The node checks the path again before it writes, as the answer may be outdated by then.
 """
 
-import shlex
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import FailedPrecondition
@@ -99,13 +99,13 @@ def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Refu
 def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal | None:
     path = record.spec.name
     ref = on_host(hostname, path)
-    adopt = shlex.join(("pyswarm", "volume", "adopt", ref))
+    adopt = quoted_command("pyswarm volume adopt", ref)
     if not info.left_out and has_changed_link(record, info):
         target = one_line(info.real_path, _MAX_REASON_CHARS)
         before = "had no such link" if record.real_path == path else f"led to {record.real_path}"
         return Refusal(
             f"a symbolic link now leads {ref} to {target}, although it {before} when it was recorded",
-            f"undo that, or have an admin accept the new target with '{adopt}'",
+            f"undo that, or have an admin accept the new target with {adopt}",
         )
     if reason := info.real_path_refusal if info.real_path else info.refusal:
         remedy = "change that, or restore to another path"
@@ -116,7 +116,7 @@ def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal 
     is_full_mount_point = info.mount_point == path and info.state is PathState.DATA
     if not record.real_path and (is_linked or is_full_mount_point):
         if is_linked:
-            remedy = f"upgrade all managers, and have an admin accept its target with '{adopt}'"
+            remedy = f"upgrade all managers, and have an admin accept its target with {adopt}"
             return Refusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
         return Refusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
     return None

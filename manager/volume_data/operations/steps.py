@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.decoding import UNREADABLE_DATA
@@ -118,7 +119,8 @@ def require_idle(view: View, volume_id: str) -> None:
     """Raises FailedPrecondition while an operation uses the volume."""
     if (op := running_on(view, volume_id)) is not None:
         raise FailedPrecondition(
-            f"the {title(op)} is in progress: wait for it, or run 'pyswarm operation cancel {op.id[:12]}'"
+            f"the {title(op)} is in progress: wait for it, or run "
+            f"{quoted_command('pyswarm operation cancel', op.id[:12])}"
         )
 
 

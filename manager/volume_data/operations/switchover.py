@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.operation import Operation
@@ -157,7 +158,8 @@ def require_promotable(view: View, volume: Volume) -> None:
     if is_working(view, volume):
         raise FailedPrecondition(
             f"the standby of volume {name} lacks writes that {hostname_of(view, volume)} has: "
-            f"'pyswarm volume move {volume_ref(view, volume)} {standby}' waits until it is current"
+            f"{quoted_command('pyswarm volume move', volume_ref(view, volume), standby)} waits until it is "
+            "current"
         )
     if not (state.is_current or state.is_restored or state.outdated_at):
         raise FailedPrecondition(f"the standby of volume {name} has no complete copy: restore a backup instead")

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
@@ -92,8 +93,8 @@ def require_open(group: Group, node: Node) -> None:
             remedy = "choose another node" if fitness.meets_constraints(node) else _remedy(service)
             raise FailedPrecondition(f"{hostname} {mismatch}: {remedy}")
         raise FailedPrecondition(
-            f"{hostname} takes no new tasks, so {name} could not start there: "
-            f"run 'pyswarm node update --availability active {node.id}' first"
+            f"{hostname} takes no new tasks, so {name} could not start there: run "
+            f"{quoted_command('pyswarm node update --availability active', node.id)} first"
         )
 
 

@@ -13,6 +13,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.backup import Backup
@@ -204,7 +205,11 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))
     if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
-        start = "" if state.stays_stopped else f", and then run 'pyswarm compose -p {op.spec.name} start'"
+        start = (
+            ""
+            if state.stays_stopped
+            else f", and then run {quoted_command('pyswarm compose', option('-p', op.spec.name), 'start')}"
+        )
         remedy = f"the services stay stopped: repeat the command{start}"
         return steps.aborted(op, f"{_error_of(failed[0])}; {remedy}")
     return steps.completed(op, op.result) if state.stays_stopped else steps.advanced(op, _STARTING, stops=())

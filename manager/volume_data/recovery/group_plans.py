@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from datetime import datetime
 
+from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.docker.path_labels import CACHE, path_label
 from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
@@ -221,10 +222,15 @@ class GroupPlanner:
             cause = f"volume {name} has no standby or backup{' outside the lost hosts' if has_any else ''}"
         ref = volume_ref(view, volume)
         label = _cache_label(name, group)
-        discard = f"discard its data with 'pyswarm volume update --cache true {ref}' (the label {label})"
+        discard = (
+            f"discard its data with {quoted_command('pyswarm volume update --cache true', ref)} (the label "
+            f"{label})"
+        )
         if is_gone(view, volume.node_id):
             empty = (
-                discard if may_be_cache(volume, group) else f"start empty with '{removal_command(view, volume)}'"
+                discard
+                if may_be_cache(volume, group)
+                else f"start empty with {in_quotes(removal_command(view, volume))}"
             )
             return Problem(cause=cause, remedy=f"bring the host back, or {empty}")
         if not self._present_ids:
@@ -232,7 +238,7 @@ class GroupPlanner:
                 cause=cause,
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
-        remedy = f"make one with 'pyswarm volume backup {ref}'"
+        remedy = f"make one with {quoted_command('pyswarm volume backup', ref)}"
         if is_path(name) and volume.unprotected is Obstacle.TOO_LARGE and (target := _target_of(name, group)):
             remedy += f", or give it a schedule with the label {path_label(target, _DAILY)}"
         if may_be_cache(volume, group):
@@ -303,7 +309,7 @@ class GroupPlanner:
         if node.spec.availability is not NodeAvailability.ACTIVE:
             return Problem(
                 cause=f"{hostname} takes no new tasks",
-                remedy=f"run 'pyswarm node update --availability active {hostname}'",
+                remedy=f"run {quoted_command('pyswarm node update --availability active', hostname)}",
             )
         waiting = [volume for volume in lost if self._replacing(volume) is None]
         try:
@@ -370,7 +376,8 @@ class GroupPlanner:
         ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
         return Problem(
             cause=f"{hostname} has an unused volume {name} already",
-            remedy=f"save that with 'pyswarm volume backup {ref}' and remove it with 'pyswarm volume rm {ref}'",
+            remedy=f"save that with {quoted_command('pyswarm volume backup', ref)} and remove it with "
+            f"{quoted_command('pyswarm volume rm', ref)}",
         )
 
     def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> Problem | None:

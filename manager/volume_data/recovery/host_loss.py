@@ -4,7 +4,6 @@ It goes in the order of a real loss. The scheduler first places the tasks withou
 the groups what is left. Each host is planned by itself, as if no other one were lost after it.
 """
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from ipaddress import ip_address
@@ -12,6 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.host_paths import may_hold_data
 from pyswarm.common.docker.labels import HOST_LABEL, STACK_LABEL
 from pyswarm.common.nodes.engine_support import needs_of, refusal
@@ -187,7 +187,7 @@ class LossPlanner:
             return Problem(
                 cause=cause, remedy="three managers survive the loss of one: add hosts with 'pyswarm node add'"
             )
-        return Problem(cause=cause, remedy=f"run 'pyswarm node promote {' '.join(workers[:needed])}'")
+        return Problem(cause=cause, remedy=f"run {quoted_command('pyswarm node promote', *workers[:needed])}")
 
     def _without_quorum(self, plan: ServicePlan, quorum: Problem) -> ServicePlan:
         """Tasks on other hosts go on without managers, but none is replaced."""
@@ -260,8 +260,8 @@ class LossPlanner:
     def _nowhere(self, service: Service) -> Problem:
         tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
         if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
-            restart = shlex.join(("pyswarm", "service", "update", "--force", service.spec.name))
-            return Problem(cause="its tasks on other hosts have ended", remedy=f"start them with {restart!r}")
+            restart = quoted_command("pyswarm service update --force", service.spec.name)
+            return Problem(cause="its tasks on other hosts have ended", remedy=f"start them with {restart}")
         return self._no_host(service, "it runs on no other host")
 
     def _target(self, service: Service, placement: TaskPlacement) -> str | Problem:
@@ -297,7 +297,7 @@ class LossPlanner:
         """Why a task would fail on a node that the scheduler accepts."""
         if self._loses_image(service) and not self._is_stored(service):
             image = service.spec.image
-            remedy = f"run {shlex.join(('pyswarm', 'image', 'push', image))!r}"
+            remedy = f"run {quoted_command('pyswarm image push', image)}"
             if is_gone(self._view, self._lost_id):
                 remedy = "build it again, as 'pyswarm compose up' does"
             return Problem(cause=f"no registry and no other host has its image {image}", remedy=remedy)

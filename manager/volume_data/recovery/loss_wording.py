@@ -1,15 +1,16 @@
 """Puts the plan for the loss of a host into words, so that all commands give the same advice. Pure."""
 
 import math
-import shlex
 from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.text import abridged
 from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan, VolumePlan
+from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
@@ -28,7 +29,7 @@ class Advice(NamedTuple):
         """With the commands, and without a full stop."""
         if not self.commands:
             return f"Without it, {self.text}"
-        return f"Only if it is gone for good, {self.text}: run {', '.join(map(repr, self.commands))}"
+        return f"Only if it is gone for good, {self.text}: run {', '.join(map(in_quotes, self.commands))}"
 
 
 def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
@@ -205,8 +206,10 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
         return _waiting(plans) or (f"Can lose any one {host}{_with_data(up)}.{_mixed(up)}" if up else "")
     hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
     is_unique = sum(plan.hostname == fatal[0].hostname for plan in plans) == 1
-    dry_run = _command("node", "failover", "--dry-run", fatal[0].hostname if is_unique else fatal[0].node_id)
-    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See '{dry_run}'.{_mixed(up)}"
+    dry_run = quoted_command(
+        "pyswarm node failover --dry-run", fatal[0].hostname if is_unique else fatal[0].node_id
+    )
+    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See {dry_run}.{_mixed(up)}"
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
@@ -229,10 +232,12 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
             oldest = oldest_copy(movable)
             lost = f"up to {_loss(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
             text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
-        commands = _before_upgrade(ref, movable) if plan.needs_upgrade else (_command("node", "failover", ref),)
+        commands = (
+            _before_upgrade(ref, movable) if plan.needs_upgrade else (command_line("pyswarm node failover", ref),)
+        )
         return Advice(text + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
-        dry_run = _command("node", "failover", "--dry-run", ref)
+        dry_run = command_line("pyswarm node failover --dry-run", ref)
         return Advice(f"see what keeps its copies from being used{aside}", (dry_run,))
     return Advice("; ".join(rest), ()) if rest else None
 
@@ -252,9 +257,7 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
 def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
     """The commands of release 0.3. A recovery is refused while a standby is left."""
     standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
-    failovers = tuple(_command("volume", "failover", f"{ref}/{each.name}") for each in standbys[:_MAX_NAMED])
-    return failovers or (_command("backup", "recover", ref),)
-
-
-def _command(*argv: str) -> str:
-    return shlex.join(("pyswarm", *argv))
+    failovers = tuple(
+        command_line("pyswarm volume failover", on_host(ref, each.name)) for each in standbys[:_MAX_NAMED]
+    )
+    return failovers or (command_line("pyswarm backup recover", ref),)

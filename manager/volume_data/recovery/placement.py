@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeState, Volume
@@ -101,7 +102,7 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
         elif volume.settings.standby and copies and copies[0].backup is None:
             # The restored volume would replace the standby, and with it the only copy of the later writes.
             standby_node_id, failover = copies[0].node_id, recovery_command(view, volume, copies[0])
-            problem = f"its standby is newer than any backup: run '{failover}' afterwards"
+            problem = f"its standby is newer than any backup: run {in_quotes(failover)} afterwards"
         elif backup is None:
             problem = planner.why_no_backup(volume)
         else:

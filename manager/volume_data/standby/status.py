@@ -4,12 +4,13 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types import Volume, VolumeInfo
 from pyswarm.common.types.replication import StandbyStatus
 from pyswarm.common.types.service import SECOND_NS
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.durations import go_duration
-from pyswarm.common.volumes.names import is_path
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import copies_of
 from pyswarm.manager.resources.volume_records.groups import Groups
@@ -40,7 +41,8 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         newer = _hostname(view, state.newer_node_id)
         warnings.append(
             f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
-            f"'pyswarm volume failover {_hostname(view, volume.node_id)}/{name}', or remove {newer}/{name}"
+            f"{quoted_command('pyswarm volume failover', on_host(_hostname(view, volume.node_id), name))}, or "
+            f"remove {newer}/{name}"
         )
     if state.unsent in listed:
         warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")

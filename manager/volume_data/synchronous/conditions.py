@@ -4,6 +4,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.types import TaskState, Volume
 from pyswarm.common.types.sync_status import Condition, SyncStatus
@@ -66,7 +67,8 @@ def status_of(
 
 def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _Found:
     """The primary has to unmount the volume. Its tasks stop by themselves, but other containers do not."""
-    error = f"a container that is no task uses it: stop what 'docker ps -f volume={volume.spec.name}' lists there"
+    listing = quoted_command("docker ps", option("-f", f"volume={volume.spec.name}"))
+    error = f"a container that is no task uses it: stop what {listing} lists there"
     is_late = known.detail == TASKS_STOPPING and now - (known.since or now) > IN_USE_AFTER
     has_tasks = any(task.status.state is TaskState.RUNNING for task in tasks_using(view, volume))
     if known.detail == error or (is_late and not has_tasks):

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.types import Service, Volume, VolumeSpec
 from pyswarm.common.volumes.settings import is_sync
 from pyswarm.manager.consensus.state import View
@@ -52,8 +53,10 @@ def kept_standbys(view: View, service: Service) -> Iterator[str]:
     for spec, volume in _mounted(view, service):
         standby = spec.options.get("standby")
         if volume is not None and volume.settings.is_synchronous and standby and not is_sync(standby):
-            update = f"pyswarm volume update --standby {standby.strip()} {volume_ref(view, volume)}"
-            yield f"volume {spec.name} keeps its synchronous standby despite its mount: to end it, run '{update}'"
+            update = quoted_command(
+                "pyswarm volume update", option("--standby", standby.strip()), volume_ref(view, volume)
+            )
+            yield f"volume {spec.name} keeps its synchronous standby despite its mount: to end it, run {update}"
 
 
 def _layout(service: Service) -> tuple[object, ...]:

@@ -32,7 +32,7 @@ def test_a_shell_passes_each_value_on_unchanged(shell: str, is_in_sentence: bool
     printed = subprocess.run([shell, "-c", line], capture_output=True, encoding="utf-8", check=True).stdout
     expected = list(AWKWARD)
     for value in AWKWARD:
-        expected += ["--name", value]
+        expected += ["--name", value] if value else ["--name="]
     assert printed.split("\n")[:-1] == expected
 
 
