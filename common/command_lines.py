@@ -5,7 +5,8 @@
 
 The rules:
 
-- The first argument has the fixed words of the command. It never contains a value.
+- The first argument has the fixed words of the command, or is a result of ``command_line`` to continue.
+  A value is never put into it in any other way.
 - Every further text is one operand, whatever characters it has. An option after the fixed words is an ``option``.
 - If an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
 - Inside a sentence, a command stands in a kind of quotes that the command itself does not contain.
@@ -36,15 +37,15 @@ def option(name: str, value: str | None = None) -> Option:
     return Option(name, value)
 
 
-def command_line(fixed_words: str, *arguments: str | Option) -> str:
+def command_line(start: str, *arguments: str | Option) -> str:
     """Returns a command as it is typed into a shell."""
-    return " ".join([fixed_words, *_words(arguments, _shell_word)])
+    return _spelled(start, arguments, _shell_word)
 
 
-def quoted_command(fixed_words: str, *arguments: str | Option) -> str:
+def quoted_command(start: str, *arguments: str | Option) -> str:
     """Returns a command in quotes, for use inside a sentence. Its arguments have double quotes if they need any,
     so that the command can stand in single quotes like all others."""
-    return in_quotes(" ".join([fixed_words, *_words(arguments, _double_quoted_word)]))
+    return in_quotes(_spelled(start, arguments, _double_quoted_word))
 
 
 def in_quotes(line: str) -> str:
@@ -55,10 +56,13 @@ def in_quotes(line: str) -> str:
     return f"\u201c{line}\u201d"
 
 
-def _words(arguments: Iterable[str | Option], quote: Callable[[str], str]) -> list[str]:
-    """Returns the arguments in the order and the spelling in which they are typed."""
-    words = []
+def _spelled(start: str, arguments: Iterable[str | Option], quote: Callable[[str], str]) -> str:
+    """Returns the words of a command in the order and the spelling in which they are typed."""
+    words = [quote(word) for word in shlex.split(start)]
     last_operands: list[str] = []
+    if "--" in words:
+        end_of_options = words.index("--")
+        words, last_operands = words[:end_of_options], words[end_of_options + 1 :]
     for argument in arguments:
         if isinstance(argument, Option):
             words.append(_option_text(argument, quote))
@@ -66,7 +70,9 @@ def _words(arguments: Iterable[str | Option], quote: Callable[[str], str]) -> li
             last_operands.append(quote(argument))
         else:
             words.append(quote(argument))
-    return [*words, "--", *last_operands] if last_operands else words
+    if last_operands:
+        words += ["--", *last_operands]
+    return " ".join(words)
 
 
 def _option_text(given: Option, quote: Callable[[str], str]) -> str:

@@ -14,6 +14,7 @@ from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_input
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_duration, parse_time
 from pyswarm.cli.specs.release import is_before
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
 from pyswarm.common.types.notify import HEARTBEAT, check_name, check_url
@@ -40,7 +41,7 @@ def add(client: Client, name: str, url: str) -> None:
     it out of the shell's history. It is never shown again; add the name again to change it.
     """
     add_target(client, name, given_url(name, url))
-    emit(f"Added {name}. To try it, run: pyswarm notify test {name}")
+    emit(f"Added {name}. To try it, run: {command_line('pyswarm notify test', name)}")
 
 
 def given_url(name: str, argument: str) -> str:

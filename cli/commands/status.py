@@ -1,7 +1,6 @@
 """``pyswarm status``: what is broken, since when, why, and what to do."""
 
 import math
-import shlex
 import shutil
 import sys
 import textwrap
@@ -20,6 +19,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon, ReportedError
 from pyswarm.cli.shared.output import emit, emit_lines, template_of
 from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.text import abridged, escaped
 
 WIDTH = 80
@@ -52,10 +52,10 @@ def _fetch(client: Client) -> Any:
     """A context sends ``swarm init`` to its own host. If that has not answered, the command names who has."""
     found, url = client.get(_PATH), client.host.endpoint.url
     if client.host.own_node_id and url.startswith("ssh://"):
+        init_there = command_line("pyswarm", option("-H", url), "swarm", "init")
         for problem in found["Problems"]:
             problem["Commands"] = [
-                each.replace("pyswarm swarm init", f"pyswarm -H {shlex.quote(url)} swarm init", 1)
-                for each in problem["Commands"]
+                each.replace("pyswarm swarm init", init_there, 1) for each in problem["Commands"]
             ]
     return found
 
@@ -125,7 +125,7 @@ def status_lines(found: Any) -> list[str]:
     lines += _open_port_lines(found.get("OpenPorts", ()))
     if names := found.get("RebootRequired"):
         lines += ["", *_wrapped("NOTICE", f"Updates on {abridged(names)} need a reboot")]
-        lines.append(escaped(f"  $ pyswarm node reboot {shlex.join(names)}"))
+        lines.append(escaped(f"  $ {command_line('pyswarm node reboot', *names)}"))
     if found.get("CanRebalance"):
         lines += ["", *_wrapped("NOTICE", "Some hosts run more tasks than others"), "  $ pyswarm swarm rebalance"]
     return [*lines, "", escaped(found["HostLoss"])] if found.get("HostLoss") else lines

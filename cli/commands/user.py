@@ -13,6 +13,7 @@ from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, list_rows
 from pyswarm.cli.shared.units import ago, parse_size, parse_time
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.system.durable import write_durably
 
 _COLUMNS = {
@@ -158,7 +159,7 @@ def ca(client: Client, rotate: bool) -> None:
     if users := client.listed("pyswarm/users"):
         emit("To write new ones:\n")
         for user in users:
-            emit(f"    pyswarm user update {user['Name']} --renew")
+            emit(f"    {command_line('pyswarm user update', user['Name'], option('--renew'))}")
 
 
 def _prepared(path: str) -> Path:

@@ -20,8 +20,10 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.deploy.contents import compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
+from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.recorded_paths import is_within, normalized
 from pyswarm.common.text import escaped
 from pyswarm.common.volumes.names import is_path, on_host
@@ -59,7 +61,7 @@ def generate_secrets(client: Client, project: Project) -> None:
         message = (
             f"{secret['file']} {problems[key]}, and the data in the volume {volume} may need "
             f"{'another' if key in unused else 'its'} password: get a copy of the file, write a new one, or "
-            "delete the data with 'pyswarm compose down -v'"
+            f"delete the data with {quoted_command(typed_compose(), 'down', option('-v'))}"
         )
         raise project.error("secrets", key, "file", message=message)
     if path := unproven and _path_left(client, project):

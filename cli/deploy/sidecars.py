@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING
 
+from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -24,7 +26,7 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
         return ""
     state = "is stopped" if owner in services else "was removed"
     verb = "start" if owner in services else "up"
-    return f"{owner}, whose network it uses, {state}: run 'pyswarm compose {verb}'"
+    return f"{owner}, whose network it uses, {state}: run {quoted_command(typed_compose(), verb)}"
 
 
 def _owner_of(service: Service) -> str:

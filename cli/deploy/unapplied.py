@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING, Any
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
 from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import is_live
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.errors import InvalidArgument
 
@@ -30,9 +32,10 @@ def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterabl
         if spec["Attachable"] and name not in written:
             spec = {**spec, "Attachable": present[name]["Attachable"]}
         if keys := network_differences(present[name], spec):
+            down = quoted_command(typed_compose(), "down")
             yield (
                 f"network {name} exists with other settings ({', '.join(keys)}), which cannot be changed: give it "
-                "another name in the files, or run 'pyswarm compose down' first, which keeps the volumes"
+                f"another name in the files, or run {down} first, which keeps the volumes"
             )
 
 

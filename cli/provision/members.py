@@ -14,6 +14,7 @@ from pyswarm.cli.provision.checks import hostnames, node_of, ssh_destination
 from pyswarm.cli.provision.facts import Facts
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
@@ -52,11 +53,11 @@ def _is_unlock_key(client: Client, key: str) -> bool:
 
 
 def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
-    """The SSH addresses of all nodes, for a command such as ``swarm upgrade``."""
+    """The SSH addresses of all nodes, for a command such as ``pyswarm swarm upgrade``."""
     if unknown := [node for node in nodes if not ssh_destination(node)]:
         raise CliError(
             f"the SSH address of {hostnames(unknown)} is not known: name the hosts, as in "
-            f"'pyswarm {command} root@HOST...'"
+            f"{quoted_command(command, 'root@HOST...')}"
         )
     return [ssh_destination(node) for node in nodes]
 

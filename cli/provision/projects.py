@@ -1,13 +1,13 @@
 """Names the projects that Docker Compose has on new hosts, and the command that moves each in."""
 
 import posixpath
-import shlex
 from collections.abc import Callable, Iterator, Sequence
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import table, warn
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.foreign import COMPOSE_DIRECTORY_LABEL, ForeignContainer, ForeignHost
 
 _FILES_LABEL = "com.docker.compose.project.config_files"
@@ -52,8 +52,8 @@ def _command(project: str, container: ForeignContainer) -> str:
         return [each.removeprefix(f"{directory}/") for each in container.labels.get(label, "").split(",") if each]
 
     files = paths(_FILES_LABEL)
-    words = ["pyswarm", "compose", "-p", project, *(word for path in files for word in ("-f", path))]
-    words += [word for path in paths(_ENV_FILES_LABEL) if path != ".env" for word in ("--env-file", path)]
+    options = [option("-p", project), *(option("-f", path) for path in files)]
+    options += [option("--env-file", path) for path in paths(_ENV_FILES_LABEL) if path != ".env"]
     if files and posixpath.dirname(files[0]):
-        words += ["--project-directory", "."]
-    return shlex.join([*words, "up", "--move-in"])
+        options.append(option("--project-directory", "."))
+    return command_line("pyswarm compose", *options, "up", option("--move-in"))

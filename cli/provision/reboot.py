@@ -31,6 +31,7 @@ from pyswarm.cli.shared.units import parse_duration, parse_time
 from pyswarm.cli.tasks.progress.convergence import Display
 from pyswarm.cli.tasks.progress.drain import follow_drain, tasks_on
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.text import escaped
 from pyswarm.common.types.notify import MAX_SILENCE_S
 
@@ -75,7 +76,7 @@ def reboot(client: Client, refs: tuple[str, ...], everything: bool, force: bool,
     key = unlock_key(client, timeout_s)
     nodes = client.listed("nodes")
     client.host.announce()
-    destinations = known_destinations(nodes, "node reboot") if everything else _destinations(refs, nodes)
+    destinations = known_destinations(nodes, "pyswarm node reboot") if everything else _destinations(refs, nodes)
     with closing(Hosts(destinations)) as hosts:
         checks = RebootChecks(client, hosts, key)
         by_node = checks.check_all(nodes, force=force)
@@ -113,7 +114,7 @@ def _reboot_all(
             del remaining[node["ID"]]
     except (CliError, Detached, KeyboardInterrupt) as exc:
         rest = [host.name for host in remaining.values() if not (current and current.has_rebooted(host))]
-        advice = f". To continue, run 'pyswarm node reboot {' '.join(rest)}'" if rest else ""
+        advice = f". To continue, run {quoted_command('pyswarm node reboot', *rest)}" if rest else ""
         if isinstance(exc, Detached | KeyboardInterrupt):
             note(escaped(f"Interrupted{advice}"))
             raise Detached from None
@@ -256,7 +257,7 @@ class _Reboot:
                     asked_again(partial(change_node, manager, self._node_id, reboot_plan.finish), lambda _: None)
                     return
         remedy = reboot_plan.finish_command(self._node)
-        report(self._host, f"warning: it may still be drained and without DNS records: run '{remedy}'")
+        report(self._host, f"warning: it may still be drained and without DNS records: run {in_quotes(remedy)}")
 
     def _wait(self, what: str, problem: Callable[[], str]) -> None:
         report(self._host, f"waiting {what}")

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.provision.plan import upgrade_order, why_quorum_needs
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.labels import REBOOT_LABEL
 
 if TYPE_CHECKING:
@@ -55,7 +56,12 @@ def finish_command(node: Node) -> str:
     """The command that gives the node its availability back, and removes its mark."""
     spec = node["Spec"].copy()
     restore(spec)
-    return f"pyswarm node update --availability {spec['Availability']} --label-rm {REBOOT_LABEL} {node['ID']}"
+    return command_line(
+        "pyswarm node update",
+        option("--availability", spec["Availability"]),
+        option("--label-rm", REBOOT_LABEL),
+        node["ID"],
+    )
 
 
 def _set(spec: NodeSpec, availability: str, order: str) -> None:

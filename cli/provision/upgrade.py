@@ -46,7 +46,7 @@ def upgrade(client: Client, destinations: tuple[str, ...], timeout: int) -> None
     nodes = client.listed("nodes")
     client.host.announce()
     release = own_release()
-    with closing(Hosts(destinations or known_destinations(nodes, "swarm upgrade"))) as hosts:
+    with closing(Hosts(destinations or known_destinations(nodes, "pyswarm swarm upgrade"))) as hosts:
         by_node = examine_members(hosts, nodes, install_problems)
         if sum(bool(node.get("ManagerStatus")) for node in nodes) < 3:
             warn(None, ["with fewer than three managers, the swarm accepts no changes while one restarts"])

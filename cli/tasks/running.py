@@ -10,6 +10,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import natural
 from pyswarm.cli.tasks.states import has_process, name_of
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
@@ -60,7 +61,7 @@ def running_tasks(client: Client, ref: str) -> list[RunningTask]:
     tasks = [task for task in map(_running, listed) if task is not None]
     if not tasks:
         name = found["Spec"]["Name"]
-        raise NotRunning(f"service {name} has no running task; see 'pyswarm service why {name}'")
+        raise NotRunning(f"service {name} has no running task; see {quoted_command('pyswarm service why', name)}")
     return sorted(tasks, key=lambda task: natural(task.name))
 
 

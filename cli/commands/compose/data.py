@@ -16,6 +16,7 @@ from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.log_stream import MOMENT
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped, excerpt
 from pyswarm.common.volumes.settings import parse_pause
 
@@ -76,6 +77,7 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     now = take_snapshot(client, project)
     lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
     if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):
-        warn(None, [f"stopped as before: {', '.join(stopped)}; 'pyswarm compose -p {project} start' starts them"])
+        start = quoted_command("pyswarm compose", option("-p", project), "start")
+        warn(None, [f"stopped as before: {', '.join(stopped)}; {start} starts them"])
     if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
         wait_until_up(client, project, names, now, is_changed=True)

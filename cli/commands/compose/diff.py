@@ -7,8 +7,8 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.selection import plan_options, selected
-from pyswarm.cli.commands.compose.typed_command import typed_up
 from pyswarm.cli.parsing.base import command, pass_client
+from pyswarm.cli.parsing.typed_command import typed_up
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.text import escaped

@@ -19,6 +19,7 @@ from pyswarm.cli.deploy.storage.removal import external_volumes, remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import emit_lines, fail_with
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -51,7 +52,10 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     lock = click.get_current_context().with_resource(project_lock(client, name, "compose down"))
     present = {service["Spec"]["Name"]: service for service in listed(client, "services", name)}
     if is_foreign(present):
-        raise CliError(f"the stack {name} was not made by 'compose up': remove it with 'pyswarm stack rm {name}'")
+        raise CliError(
+            f"the stack {name} was not made by 'compose up': remove it with "
+            f"{quoted_command('pyswarm stack rm', name)}"
+        )
     if services:
         chosen = list(deployed_services(client, name, services).values())
         _leave_images(client, name, chosen)

@@ -13,6 +13,7 @@ from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, emit, emit_lines, list_rows, note, truncated_id, warn
 from pyswarm.cli.shared.units import ago
+from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.text import abridged, escaped
 
 if TYPE_CHECKING:
@@ -95,7 +96,8 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
         recorder.begin({"Commit": plan.commit, "Changes": [change], "RollbackTo": plan.number, "WithData": data})
         with recorder.applying():
             if restoring is not None:
-                again = f"pyswarm compose -p {project} rollback --data {plan.number}"
+                compose = command_line("pyswarm compose", option("-p", project))
+                again = command_line(compose, "rollback", option("--data"), str(plan.number))
                 note(f"If this command is interrupted, the project may stay stopped until you run: {again}")
                 restore.run(client, restoring, stay_stopped=True)
             before = poll_snapshot(client, project)
@@ -115,10 +117,11 @@ def _show(
 
     plan, restoring = plan_rollback(client, project, number, with_data=with_data), None
     if with_data and not plan.backups:
+        compose = command_line("pyswarm compose", option("-p", project))
         raise CliError(
             f"no backup was taken on leaving deployment {plan.number}, so nothing was rolled back: "
-            f"'pyswarm compose -p {project} history' shows which deployments have one, and "
-            f"'pyswarm compose -p {project} restore --at TIME' restores the data of another time"
+            f"{quoted_command(compose, 'history')} shows which deployments have one, and "
+            f"{quoted_command(compose, 'restore', option('--at', 'TIME'))} restores the data of another time"
         )
     if with_data and not plan.replaced:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)

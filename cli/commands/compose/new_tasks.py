@@ -23,6 +23,7 @@ from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import is_idle
 from pyswarm.cli.tasks.running import NotRunning
 from pyswarm.cli.tasks.states import is_complete, is_live, is_stopped, reason_to_stay_ended, slot_of
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
@@ -116,6 +117,6 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
 def _only_old(key: str, service: Service) -> CliError:
     name, why = service["Spec"]["Name"], service["UpdateStatus"].get("Message", "")
     return CliError(
-        f'service "{key}" does not run its new version: {why}. '
-        f"'pyswarm service ps {name}' shows why, and 'pyswarm service exec {name} COMMAND' enters the old one"
+        f'service "{key}" does not run its new version: {why}. {quoted_command("pyswarm service ps", name)} '
+        f"shows why, and {quoted_command('pyswarm service exec', name, 'COMMAND')} enters the old one"
     )

@@ -9,8 +9,8 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.commands.compose.selection import Selection, plan_options, selected
-from pyswarm.cli.commands.compose.typed_command import typed_command, typed_up
 from pyswarm.cli.parsing.base import command, pass_client, refused, together
+from pyswarm.cli.parsing.typed_command import typed_command, typed_up
 from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from typing import TYPE_CHECKING
 
@@ -10,6 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import warn
+from pyswarm.common.command_lines import quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node
@@ -35,6 +35,6 @@ def wait_until_manager(client: Client, before: Node, ref: str, timeout_s: float 
         error = node["Status"].get("RoleError", "")
         if error not in ("", before["Status"].get("RoleError")) or time.monotonic() >= deadline_s:
             reason = error or f"is no manager after {timeout_s:g} s: see 'pyswarm doctor' on it"
-            demote = shlex.join(("pyswarm", "node", "demote", ref))
-            raise CliError(f"node {ref} {reason}. It keeps trying until you run '{demote}'")
+            demote = quoted_command("pyswarm node demote", ref)
+            raise CliError(f"node {ref} {reason}. It keeps trying until you run {demote}")
         time.sleep(_POLL_S)

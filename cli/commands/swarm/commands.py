@@ -20,6 +20,7 @@ from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.https import apply_https, given_https, https_options
 from pyswarm.cli.specs.values import LOG_OPTION
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -43,9 +44,9 @@ _SETTINGS = {
 
 def _settings(spec: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """Puts the settings that were given into a swarm spec."""
-    for option, (part, name) in _SETTINGS.items():
-        if given[option] is not None:
-            spec[part] = {**spec.get(part, {}), name: given[option]}
+    for setting, (part, name) in _SETTINGS.items():
+        if given[setting] is not None:
+            spec[part] = {**spec.get(part, {}), name: given[setting]}
     return spec
 
 
@@ -100,7 +101,7 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
     managers = info.get("RemoteManagers") or []
     addr = next((m["Addr"] for m in managers if m["NodeID"] == info["NodeID"]), f"{info['NodeAddr']}:2377")
     emit(f"To add a {role} to this swarm, run the following command:\n")
-    emit(f"    pyswarm swarm join --token {token} {addr}\n")
+    emit(f"    {command_line('pyswarm swarm join', option('--token', token), addr)}\n")
 
 
 @command(
@@ -169,7 +170,8 @@ def init(client: Client, **given: Any) -> None:
     print_join_command(client, "worker")
     emit("To add a manager to this swarm, run 'pyswarm swarm join-token manager' and follow the instructions.\n")
     emit("To use the docker command with this swarm, run the following commands:\n")
-    emit(f"    docker context create pyswarm --docker host={_docker_url(client)}")
+    endpoint = option("--docker", f"host={_docker_url(client)}")
+    emit(f"    {command_line('docker context create pyswarm', endpoint)}")
     emit("    docker context use pyswarm\n")
     if given["autolock"]:
         print_unlock_command(client)
@@ -336,6 +338,6 @@ def _remaining_in_clear(networks: Iterable[Network]) -> list[str]:
             f"\nThe network {ingress} remains in clear between its tasks, as it is in use. To replace it, remove",
             "the published ports of services that have no network of their own, run the following command, and",
             "publish them again:\n",
-            f"    pyswarm network rm {ingress}",
+            f"    {command_line('pyswarm network rm', ingress)}",
         ]
     return lines

@@ -8,6 +8,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import ComposeError, InvalidValue, Value, position_of
 from pyswarm.cli.shared.units import parse_size
 from pyswarm.cli.specs.values import parse_device
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
 Spec = dict[str, Any]
@@ -54,16 +55,16 @@ def host_options(key: str, service: Config) -> Spec:
 
 def apply_plain_options(template: Spec, key: str, service: Config) -> None:
     """Writes the plain options of the service called ``key`` into its task template; raises InvalidValue."""
-    for given, option in PLAIN_KEYS.items():
+    for given, plain_option in PLAIN_KEYS.items():
         if given not in service:
             continue
         try:
-            value = parse_size(service[given]) if option.kind == "bytes" else service[given]
-            option.check(value)
+            value = parse_size(service[given]) if plain_option.kind == "bytes" else service[given]
+            plain_option.check(value)
         except ValueError as exc:
             raise InvalidValue(str(exc), "services", key, given) from exc
         if value:
-            part, field = option.api_path
+            part, field = plain_option.api_path
             template.setdefault(part, {})[field] = value
 
 
@@ -115,7 +116,8 @@ def check_policy(found: Collection[Need], files: list[Value], allowed: Collectio
             raise ComposeError(
                 position_of(files, "services", need.service, need.key),
                 f"services.{need.service}.{need.key}",
-                f"not allowed by this swarm's policy; 'pyswarm swarm update --allow {need.permission}' allows it",
+                "not allowed by this swarm's policy; "
+                f"{quoted_command('pyswarm swarm update', option('--allow', need.permission))} allows it",
             )
 
 

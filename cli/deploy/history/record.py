@@ -1,6 +1,5 @@
 """Tells the managers when a deployment begins and how it ends. They record what it has deployed."""
 
-import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, TypeVar
@@ -10,6 +9,7 @@ from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
+from pyswarm.common.command_lines import command_line, option
 
 T = TypeVar("T")
 
@@ -89,13 +89,16 @@ def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
     """Nothing if the failure has left the project as it was."""
     if not history or history[-1]["State"] == "healthy":
         return
-    compose, present = shlex.join(["pyswarm", "compose", "-p", project]), history[-1]["Note"]
+    present = history[-1]["Note"]
+    rollback = command_line("pyswarm compose", option("-p", project), "rollback")
+    rollback_with_data = command_line(rollback, option("--data"))
     for target in (each for each in history if each["IsRollbackTarget"]):
+        number = str(target["Number"])
         if present["RollbackTo"] == target["Number"]:
-            yield f"To try again: {compose} rollback{' --data' if present['WithData'] else ''} {target['Number']}"
+            yield f"To try again: {command_line(rollback_with_data if present['WithData'] else rollback, number)}"
             if target["Backups"] and not present["WithData"]:
-                yield f"To return to its data too: {compose} rollback --data {target['Number']}"
+                yield f"To return to its data too: {command_line(rollback_with_data, number)}"
             return
-        yield f"To return to deployment {target['Number']}: {compose} rollback"
+        yield f"To return to deployment {number}: {rollback}"
         if target["Backups"]:
-            yield f"To return to its data too: {compose} rollback --data"
+            yield f"To return to its data too: {rollback_with_data}"

@@ -7,6 +7,7 @@ from pyswarm.cli.deploy.project_data.requests import ask, operation
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
 
 #: How long the move waits for the data to be measured, or for an earlier backup to end.
@@ -41,7 +42,7 @@ def _try_backup(client: Client, project: str) -> list[str]:
         except Unsupported:
             return [
                 "the managers' release cannot leave large data out; to back up all data, whatever its size, run "
-                f"'pyswarm compose -p {project} backup'"
+                f"{quoted_command('pyswarm compose', option('-p', project), 'backup')}"
             ]
     problems = [f"{part['Volume']}: {part['Reason']}" for part in answer.get("LeftOut", ())]
     if awaited := answer.get("WaitsFor"):

@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.databases import database_at
 from pyswarm.common.docker.foreign import (
     ForeignContainer,
@@ -61,12 +62,13 @@ def require_no_other(
         return _NOTHING
     query = query_of(translation, in_use)
     hosts = _ask(client, query)
+    move_in = quoted_command(command, option("--move-in"))
     if is_interrupted:
-        remedy = f"its move was interrupted, and '{command} --move-in' continues it"
+        remedy = f"its move was interrupted, and {move_in} continues it"
     elif deployed:
         remedy = "the swarm has the project too, so remove them there with 'docker rm -f'"
     else:
-        remedy = f"to take it over with its data, have an admin run '{command} --move-in'"
+        remedy = f"to take it over with its data, have an admin run {move_in}"
     _require_no_containers(hosts, project.name, remedy)
     require_no_writers(hosts, query, project.model["services"])
     if query.volumes or query.paths:
@@ -135,13 +137,13 @@ def require_no_writers(
                 raise CliError(
                     f"Docker Compose runs {container.service} with the same paths on {host.hostname}, in the "
                     f"project {container.project}: move that in with -p {container.project} and --move-in, or "
-                    f"run 'docker stop {container.name}' there first"
+                    f"run {quoted_command('docker stop', container.name)} there first"
                 )
             for mount in query.shared_by(container):
                 if mount.type == "volume" or database_at(mount.target):
                     raise CliError(
                         f"the container {container.name} on {host.hostname} writes to {mount.source}, which "
-                        f"{query.project} needs: run 'docker stop {container.name}' there first"
+                        f"{query.project} needs: run {quoted_command('docker stop', container.name)} there first"
                     )
 
 

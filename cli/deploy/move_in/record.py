@@ -15,6 +15,7 @@ from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.kept_settings import KeptSettings, with_kept_settings
 from pyswarm.cli.deploy.move_in.mounts import with_moved_data
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
 
@@ -84,9 +85,11 @@ def with_record(project: Project, move: Move) -> Project:
 
 def unfinished_move(project: str, command: str) -> str:
     """Returns the message with the two ways out of a move that has begun. ``command`` is the typed ``up``."""
+    move_in = quoted_command(command, option("--move-in"))
+    down = quoted_command(command.removesuffix(" up"), "down")
     return (
-        f"The move is not finished, and {project} may be down: '{command} --move-in' continues it, and "
-        f"'{command.removesuffix(' up')} down' returns to Docker Compose"
+        f"The move is not finished, and {project} may be down: {move_in} continues it, and "
+        f"{down} returns to Docker Compose"
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import shlex
 import time
 from collections.abc import Callable
 from http import HTTPStatus
@@ -22,6 +21,7 @@ from pyswarm.cli.specs.digests import unless_spread
 from pyswarm.cli.specs.domains import require_protection
 from pyswarm.cli.specs.file_versions import newest_version
 from pyswarm.cli.specs.schedule import require_schedules
+from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.docker.labels import DOMAIN_AUTH_LABEL, DOMAIN_CERTIFICATE_LABEL, STACK_LABEL
 from pyswarm.common.errors import InvalidArgument
@@ -329,10 +329,11 @@ def _check_domain_secret(label: str, content: bytes, labels: dict[str, str]) -> 
 def _differs(file: StackFile, stored: FileSpec) -> str:
     """The warning for a secret or config that keeps another content than its file has."""
     name, driver = file.spec["Name"], file.spec.get("Templating")
-    options = (
-        ["--template-driver", driver["Name"] if driver else "none"] if driver != stored.get("Templating") else []
-    )
-    apply = shlex.join(["pyswarm", file.kind, "update", *options, name, file.path])
+    options = []
+    if driver != stored.get("Templating"):
+        options.append(option("--template-driver", driver["Name"] if driver else "none"))
+    update = "pyswarm secret update" if file.kind == "secret" else "pyswarm config update"
+    apply = command_line(update, *options, name, file.path)
     return (
         f"{file.kind} {name} and its file differ. The {file.kind} was updated after the file was deployed, "
         f"and stays as it is. To apply the file: {apply}"

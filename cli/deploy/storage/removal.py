@@ -25,10 +25,12 @@ from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.ownership import is_volume_of_compose
 from pyswarm.common.errors import InUse, VolumeInUse
 from pyswarm.common.types.replacement import KEPT_INFIX
+from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Volume
@@ -73,9 +75,9 @@ def remove_volumes(
     node_ids = {node["ID"] for node in client.get("/nodes")} if volumes else set()
     until_s = time.monotonic() + _IN_USE_TIMEOUT_S
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
-        shown = f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
+        shown = on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
         if what := _kept_as(volume, is_in_swarm=is_in_swarm):
-            warn(None, [f"{what} stays: 'pyswarm volume rm {shown}' deletes it"])
+            warn(None, [f"{what} stays: {quoted_command('pyswarm volume rm', shown)} deletes it"])
             continue
         emit_lines([f"Removing volume {shown}"])
         try:
@@ -119,5 +121,5 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
 
 def _hint(error: DaemonError, volume: Volume) -> str:
     """Returns the ``volume rm`` for a daemon that advises ``--force``, as ``down`` has no such option."""
-    ref = f"{volume['Pyswarm']['NodeID']}/{volume['Name']}"
-    return f" ('pyswarm volume rm --force {ref}')" if "--force" in str(error) else ""
+    ref = on_host(volume["Pyswarm"]["NodeID"], volume["Name"])
+    return f" ({quoted_command('pyswarm volume rm --force', ref)})" if "--force" in str(error) else ""

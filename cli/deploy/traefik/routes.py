@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -15,8 +14,10 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import DOMAIN_LABEL, PROJECT_LABEL
 from pyswarm.common.docker.traefik import TRAEFIK_LABEL, is_routed
+from pyswarm.common.volumes.names import on_host
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
@@ -103,6 +104,6 @@ def _apart(client: Client, proxy: str, behind: list[str]) -> Iterator[str]:
     for name in with_data:
         (host, volume), home = places[name], places[with_data[0]][0]
         if host != home:
-            move = shlex.join(("pyswarm", "volume", "move", f"{host}/{volume}", home))
+            move = quoted_command("pyswarm volume move", on_host(host, volume), home)
             where = f"{name} is on {host} while {with_data[0]} is on {home}"
-            yield f"{proxy} sees only one host, and {where}: run {move!r}"
+            yield f"{proxy} sees only one host, and {where}: run {move}"

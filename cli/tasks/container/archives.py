@@ -23,6 +23,7 @@ from pyswarm.cli.api.http import Reply
 from pyswarm.cli.shared.compression import CannotDecompress, Decompressed
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.tasks.running import RunningTask
+from pyswarm.common.command_lines import command_line, option
 
 #: In the mode of a file, as Go writes it: it is a folder.
 _FOLDER = 1 << 31
@@ -54,13 +55,15 @@ class TmpfsMounts:
     def check_read(self, path: str) -> None:
         """Raises CliError if the path is on a tmpfs."""
         if mount := self._mount_of(path):
-            command = f"pyswarm service exec {self._task_name} tar c -C {mount} . | tar x"
+            pack = command_line("pyswarm service exec", self._task_name, "tar", "c", option("-C", mount), ".")
+            command = f"{pack} | tar x"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot read; use: {command}")
 
     def check_write(self, path: str) -> None:
         """Raises CliError if a file at this path would be covered by a tmpfs."""
         if mount := self._mount_of(posixpath.dirname(posixpath.normpath(path))):
-            command = f"tar c FILE | pyswarm service exec -i {self._task_name} tar x -C {mount}"
+            unpack = command_line("pyswarm service exec -i", self._task_name, "tar", "x", option("-C", mount))
+            command = f"tar c FILE | {unpack}"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot write to; use: {command}")
 
     def _mount_of(self, path: str) -> str:

@@ -20,6 +20,7 @@ from pyswarm.cli.specs.schedule import is_scheduled, schedule_status
 from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view_of
 from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
 from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -90,7 +91,7 @@ def wait_converged(
         is_unavailable = warn_if_unavailable(client, service)
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
-        display.say(f"Use `pyswarm service ps {service_id}` to check progress.")
+        display.say(f"Use `{command_line('pyswarm service ps', service_id)}` to check progress.")
         return False
     for line in () if is_unavailable else last_lines:
         display.say(line)

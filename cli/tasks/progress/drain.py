@@ -23,6 +23,7 @@ from pyswarm.cli.tasks.states import (
     one_line,
     slot_of,
 )
+from pyswarm.common.command_lines import command_line, quoted_command
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
@@ -64,7 +65,7 @@ def wait_drained(client: Client, node_id: str, name: str, before: Sequence[Task]
         follow_drain(client, node_id, name, before, display)
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
-        display.say(f"Use `pyswarm node ps {name}` to check progress.")
+        display.say(f"Use `{command_line('pyswarm node ps', name)}` to check progress.")
 
 
 def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task], display: Display) -> None:
@@ -84,7 +85,9 @@ def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task]
         if len(progress.awaited) < fewest:
             fewest, progressed_at_s = len(progress.awaited), time.monotonic()
         elif time.monotonic() - progressed_at_s > STUCK_AFTER_S:
-            raise CliError(f"the drain of {name} is stuck at {awaited}; see 'pyswarm node ps {name}'")
+            raise CliError(
+                f"the drain of {name} is stuck at {awaited}; see {quoted_command('pyswarm node ps', name)}"
+            )
         time.sleep(_POLL_S)
     display.set(f"draining {name}", _summary(progress, len(drained)))
     if fewest < math.inf:

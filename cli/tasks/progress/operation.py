@@ -9,6 +9,7 @@ from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import emit, truncated_id, warn
 from pyswarm.cli.tasks.progress.convergence import Display
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.values.sizes import human_size
 
 _POLL_S = 0.25
@@ -45,7 +46,10 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
             operation = asked_again(lambda: client.get(path), lambda text: display.set("manager", text))
     except KeyboardInterrupt:
         display.say("Operation continuing in background.")
-        display.say(f"Use `pyswarm operation wait {short_id}` or `pyswarm operation cancel {short_id}`.")
+        display.say(
+            f"Use `{command_line('pyswarm operation wait', short_id)}` or "
+            f"`{command_line('pyswarm operation cancel', short_id)}`."
+        )
         raise Detached from None
     display.set(title, operation["State"])
     warn(operation)

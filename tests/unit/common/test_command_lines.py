@@ -46,6 +46,12 @@ def test_an_operand_with_a_dash_follows_all_options() -> None:
     assert line == "pyswarm secret update key --label -x -- -key.pem last"
 
 
+def test_a_command_can_be_continued() -> None:
+    up = command_line("pyswarm compose", option("-f", "my shop.yml"), "up", "-web")
+    continued = quoted_command(up, option("--keep-data"), "db")
+    assert continued == """'pyswarm compose -f "my shop.yml" up --keep-data -- -web db'"""
+
+
 def test_a_single_dash_is_an_ordinary_operand() -> None:
     assert command_line("pyswarm secret update", "key", "-") == "pyswarm secret update key -"
 

@@ -2,7 +2,6 @@
 
 import os
 import posixpath
-import shlex
 from collections.abc import Iterator
 
 from pyswarm.cli.composefile.cluster.mounts import sharing
@@ -30,6 +29,7 @@ from pyswarm.cli.composefile.cluster.sidecars import owner_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
+from pyswarm.common.command_lines import option
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 
 
@@ -206,7 +206,7 @@ class _Mounts:
         server_path = "" if moved_in is None else moved_in.server_path(portable)
         if server_path and not sharing.is_spread(self._services[name]):
             return (
-                f"run 'up' with --keep-live {shlex.quote(portable)}, so that the services use {server_path} on "
+                f"run 'up' with {option('--keep-live', portable)}, so that the services use {server_path} on "
                 "the server from which the project has moved in"
             )
         return "build it into the image, or copy it to a host and mount it by its absolute path"

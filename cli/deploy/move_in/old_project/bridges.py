@@ -4,7 +4,6 @@ An engine has one network of each name, so nothing may run on the bridge meanwhi
 request that creates the bridge again. Each step may be repeated.
 """
 
-import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
@@ -19,6 +18,7 @@ from pyswarm.cli.deploy.move_in.old_project.replacement import can_reconnect_wit
 from pyswarm.cli.deploy.move_in.record import Move
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
+from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignNetwork
 from pyswarm.common.docker.labels import MOVED_IN_LABEL
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
@@ -59,14 +59,14 @@ def require_replaceable(host: ForeignHost, project: str, bridges: Sequence[Mappi
     running = [container for container in _neighbours(host, project, names) if container.is_running]
     if running:
         shared = sorted({name for container in running for name in container.networks}.intersection(names))
-        commands = " and ".join(repr(shlex.join(command)) for command in _stop_commands(running))
+        commands = " and ".join(map(in_quotes, _stop_commands(running)))
         raise CliError(
             f"the bridge {' and '.join(shared)} has to become an overlay network, and others run on it: run "
             f"{commands} on {host.hostname} first, and then move the projects in one after the other"
         )
 
 
-def _stop_commands(containers: Sequence[ForeignContainer]) -> list[list[str]]:
+def _stop_commands(containers: Sequence[ForeignContainer]) -> list[str]:
     """Returns commands that stop the containers from any directory. Docker Compose 1 would need their files."""
     projects, names = set(), set()
     for container in containers:
@@ -74,9 +74,9 @@ def _stop_commands(containers: Sequence[ForeignContainer]) -> list[list[str]]:
             projects.add(container.project)
         else:
             names.add(container.name)
-    commands = [["docker", "compose", "-p", project, "stop"] for project in sorted(projects)]
+    commands = [command_line("docker compose", option("-p", project), "stop") for project in sorted(projects)]
     if names:
-        commands.append(["docker", "stop", *sorted(names)])
+        commands.append(command_line("docker stop", *sorted(names)))
     return commands
 
 
@@ -185,9 +185,9 @@ class SharedBridges:
                 return
         except DaemonError as exc:
             reason = f" ({exc})"
-        options = (word for alias in aliases for word in ("--alias", alias))
-        command = shlex.join(("pyswarm", "network", "connect", *options, network, container_name))
-        remedy = f"run {command!r} on {self._server.hostname}"
+        options = [option("--alias", alias) for alias in aliases]
+        command = quoted_command("pyswarm network connect", *options, network, container_name)
+        remedy = f"run {command} on {self._server.hostname}"
         warn(None, [escaped(f"{container_name} is not on the network {network}{reason}: {remedy}")])
 
     def _stopped_neighbours(self) -> Iterator[tuple[ForeignContainer, str, Mapping[str, Any]]]:

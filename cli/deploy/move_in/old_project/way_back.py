@@ -13,6 +13,7 @@ from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
 from pyswarm.cli.deploy.move_in.record import Move, forget_move
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import has_ended
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.foreign import ForeignHost
 from pyswarm.common.docker.labels import STACK_LABEL
 
@@ -31,9 +32,9 @@ def go_back(client: Client, project: Project, move: Move, hosts: Sequence[Foreig
     forget_move(client, name)
     if any(container.was_running for container in move.containers):
         return f"{name} has not moved in, and runs with Docker Compose on {server.hostname} as before"
-    start = f"'docker compose -p {name} start'"
+    start = quoted_command("docker compose", option("-p", name), "start")
     if any(container.project == name and is_of_compose_1(container) for container in server.containers):
-        start = f"'docker-compose -p {name} start' in its directory"
+        start = quoted_command("docker-compose", option("-p", name), "start") + " in its directory"
     return f"{name} has not moved in, and is stopped as before: {start} on {server.hostname} starts it"
 
 

@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.move_in.survey.find import FoundProject
 from pyswarm.cli.deploy.storage.data_guard.image_data import is_cache, volume_ref
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver
+from pyswarm.common.command_lines import quoted_command
 
 
 class ImageVolume(NamedTuple):
@@ -136,7 +137,8 @@ def _unrecorded_volumes(client: Client, found: FoundProject, translation: Transl
         if volume["Name"] in on_server and volume["Pyswarm"]["NodeID"] != found.server.id:
             raise CliError(
                 f"the swarm has another volume {volume['Name']}, on {volume['Pyswarm']['Hostname']}: if the data "
-                f"on {found.server.hostname} is the right one, run 'pyswarm volume rm {volume_ref(volume)}'"
+                f"on {found.server.hostname} is the right one, run "
+                f"{quoted_command('pyswarm volume rm', volume_ref(volume))}"
             )
     return sorted(on_server - {volume["Name"] for volume in recorded})
 

@@ -4,7 +4,6 @@ Everything that the move stops, removes or changes has a line here. If a change 
 list it. ``tests/e2e/test_before_and_after.py`` fails for a difference that has no line.
 """
 
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -21,6 +20,7 @@ from pyswarm.cli.deploy.move_in.old_project.replacement import loses_mac_address
 from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, leading_containers
 from pyswarm.cli.deploy.move_in.survey.names import lost_names
 from pyswarm.cli.deploy.move_in.survey.variables import edited_keys, variables_of_new_image
+from pyswarm.common.command_lines import option
 from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import is_anonymous
@@ -93,7 +93,7 @@ def _copies(plan: MovePlan) -> Iterator[str]:
         line = f"{portable} ({', '.join(sorted(users))})"
         if not any(is_spread(project.all_services[user]) for user in users):
             ref = on_host(found.server.hostname, path)
-            line += f": to keep {ref} live and backed up, add --keep-live {shlex.quote(portable)}"
+            line += f": to keep {ref} live and backed up, add {option('--keep-live', portable)}"
         yield line
     for service in sorted(leading_containers(project, found)):
         for target, kind, key in file_references(project, service):

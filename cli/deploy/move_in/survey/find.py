@@ -20,6 +20,7 @@ from pyswarm.cli.deploy.move_in.survey.names import find_aliases
 from pyswarm.cli.deploy.move_in.survey.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
 from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (
     COMPOSE_DIRECTORY_LABEL,
@@ -75,7 +76,8 @@ def find_project(client: Client, project: Project, live_spellings: Sequence[str]
     elif listed(client, "services", project.name):
         raise CliError(
             f"the swarm has services of {project.name} already: to replace them by the project on "
-            f"{server.hostname}, run 'pyswarm compose -p {project.name} down' first"
+            f"{server.hostname}, run {quoted_command('pyswarm compose', option('-p', project.name), 'down')} "
+            "first"
         )
     engine = NodeEngine(client, server.id)
     inspected = {container.id: engine.inspect_container(container.id) for container in by_host[server.id]}
@@ -150,9 +152,10 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
     servers = [host for host in hosts if host.id in by_host]
     if len(servers) > 1:
         hostnames = abridged([server.hostname for server in servers], MAX_NAMED)
+        down = quoted_command(compose_command(by_host[servers[0].id][0]), "down")
         raise CliError(
             f"Docker Compose has containers of {project} on {hostnames}: "
-            f"run '{compose_command(by_host[servers[0].id][0])} down' on those whose data you do not want"
+            f"run {down} on those whose data you do not want"
         )
     if servers:
         return servers[0]
@@ -189,7 +192,8 @@ def _of_defined_services(
             remedy = f"add --profile {profiles[0]}" if profiles else "name all files of the project with -f"
             raise CliError(
                 f"the container {container.name} runs on {server.hostname}, and no service would replace it: "
-                f"{'wait until it ends' if is_one_off else remedy}, or run 'docker stop {container.name}' there"
+                f"{'wait until it ends' if is_one_off else remedy}, or run "
+                f"{quoted_command('docker stop', container.name)} there"
             )
         if not is_one_off and container.service in project.all_services:
             yield container
@@ -210,10 +214,11 @@ def _service_container(
     image_name = inspected["Config"]["Image"]
     image = _first_image(engine, (inspected["Image"], image_name, project.image_of(container.service)))
     if not image and container.service in project.model["services"]:
-        option = " --build" if "build" in project.model["services"][container.service] else ""
+        build = [option("--build")] if "build" in project.model["services"][container.service] else []
+        up = quoted_command(compose_command(container), "up", option("-d"), *build, container.service)
         raise CliError(
             f"the image {image_name} of {container.service} no longer exists on {server.hostname}: run "
-            f"'{compose_command(container)} up -d{option} {container.service}' there first"
+            f"{up} there first"
         )
     volume_paths = ((image or inspected).get("Config") or {}).get("Volumes") or ()
     mounts = match_mounts(project, container, [clean_path(path) for path in volume_paths])
@@ -259,7 +264,8 @@ def _require_same_files(
     remedy = f"copy .env and the other files from {_directory_on_server(containers) or 'the project'} there"
     # Once the move has begun, Docker Compose would start the old containers beside the tasks.
     if not is_resumed:
-        remedy += f", or apply changes there with '{compose_command(first)} up -d' first"
+        up = quoted_command(compose_command(first), "up", option("-d"))
+        remedy += f", or apply changes there with {up} first"
     if is_of_compose_1(first) and _has_dollar_sign(containers):
         remedy += "; Docker Compose 1 keeps a $ in env files, so put such values in single quotes"
     differences = "; ".join(by_service.values())
@@ -304,10 +310,11 @@ def _anonymous_volumes(server: ForeignHost, containers: Sequence[ServiceContaine
     for container in containers:
         service, anonymous = container.service, container.mounts.anonymous
         if anonymous and volumes.setdefault(service, anonymous) != anonymous:
+            scale = option("--scale", f"{service}=1")
+            up = quoted_command(compose_command(container.listed), "up", option("-d"), scale)
             raise CliError(
                 f"the containers of {service} each have a volume at {next(iter(anonymous))}, and only one can be "
-                f"taken along: run '{compose_command(container.listed)} up -d --scale {service}=1' on "
-                f"{server.hostname} first"
+                f"taken along: run {up} on {server.hostname} first"
             )
         for target, name in container.mounts.of_image.items():
             if owners.setdefault(name, service) != service:

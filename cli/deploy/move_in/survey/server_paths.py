@@ -26,6 +26,7 @@ from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_c
 from pyswarm.cli.deploy.move_in.record import Move
 from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.foreign import ForeignHost
 from pyswarm.common.text import abridged
 from pyswarm.common.volumes.names import on_host
@@ -76,10 +77,10 @@ def _require_one_source(mounts: Sequence[RelativeMount], server: ForeignHost) ->
     sources: dict[str, str] = {}
     for mount in mounts:
         if sources.setdefault(mount.portable, mount.server_path) != mount.server_path:
+            up = quoted_command(compose_command(mount.container), "up", option("-d"))
             raise CliError(
                 f"{mount.portable} is both {sources[mount.portable]} and {mount.server_path} on "
-                f"{server.hostname}: run '{compose_command(mount.container)} up -d' in the right directory there "
-                "first"
+                f"{server.hostname}: run {up} in the right directory there first"
             )
 
 

@@ -42,6 +42,7 @@ from pyswarm.cli.deploy.storage.data_guard.renames import (
     unreadable_image_warnings,
 )
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
@@ -73,10 +74,11 @@ def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> Decision:
 def require_answer(project: ProjectFacts, decision: Decision) -> None:
     """Raises CliError if data would be left behind, and the user has not said what is to become of it."""
     if decision.problems and not project.choice.answer:
-        command = project.choice.command
+        keep_data = quoted_command(project.choice.command, option("--keep-data"))
+        start_empty = quoted_command(project.choice.command, option("--start-empty"))
         raise CliError(
-            f"{'; '.join(decision.problems)}: to take the data along, run '{command} --keep-data'; "
-            f"to start empty, run '{command} --start-empty'"
+            f"{'; '.join(decision.problems)}: to take the data along, run {keep_data}; "
+            f"to start empty, run {start_empty}"
         )
 
 

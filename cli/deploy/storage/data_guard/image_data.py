@@ -10,7 +10,9 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import container_of, mounts_of, of_source, written_mounts
+from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.image_volumes import moved_volumes, named_mount
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, STACK_LABEL
 from pyswarm.common.docker.templates import has_template
@@ -40,8 +42,8 @@ def check_image_data(
         ref = volume_ref(volume)
         raise CliError(
             f"{mount.service_name} would start without its data in {mount.target}, as the swarm has no record of "
-            f"volume {ref}: keep it with 'pyswarm volume adopt {ref}', or delete it with "
-            f"'pyswarm volume rm {ref}'"
+            f"volume {ref}: keep it with {quoted_command('pyswarm volume adopt', ref)}, or delete it with "
+            f"{quoted_command('pyswarm volume rm', ref)}"
         )
     names = {volume["Name"] for volume in volumes}
     notices: list[str] = []
@@ -103,8 +105,8 @@ def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[
 def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names: set[str]) -> Iterator[str]:
     """For a recorded volume. ``present`` is its service's spec in the swarm, and ``names`` has all volumes'."""
     name, ref = spec["Name"], volume_ref(volume)
-    down = f"'pyswarm compose down {name.removeprefix(spec['Labels'][STACK_LABEL] + '_')}'"
-    removal = f"'pyswarm volume rm {ref}'"
+    down = quoted_command(typed_compose(), "down", name.removeprefix(spec["Labels"][STACK_LABEL] + "_"))
+    removal = quoted_command("pyswarm volume rm", ref)
     if present is None:
         was_unused, first = "Shadowed" in volume["Pyswarm"], ""
     else:
@@ -113,16 +115,17 @@ def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names:
     if mount is None and not is_cache(spec):
         if was_unused:
             raise CliError(
-                f"{name} would go back to the older data that it had in {path}, in volume {ref}: "
-                f"if you want that, run {first}'pyswarm volume adopt {ref}'; to start empty, run {first}{removal}"
+                f"{name} would go back to the older data that it had in {path}, in volume {ref}: if you want "
+                f"that, run {first}{quoted_command('pyswarm volume adopt', ref)}; to start empty, run "
+                f"{first}{removal}"
             )
         return
     source = mount.get("Source", "") if mount is not None and mount.get("Type") == "volume" else ""
     if source and source not in names and not has_template(source) and not was_unused and not is_cache(spec):
         raise CliError(
             f"{name} keeps the data of {path} in volume {ref}, and would start without it on the new volume "
-            f"{source}: to take it along, run {down}, 'pyswarm volume backup {ref}' and "
-            f"'pyswarm volume restore BACKUP {source}'; to start empty, run {down} and {removal}"
+            f"{source}: to take it along, run {down}, {quoted_command('pyswarm volume backup', ref)} and "
+            f"{quoted_command('pyswarm volume restore BACKUP', source)}; to start empty, run {down} and {removal}"
         )
     # The containers of ended tasks keep a volume in use.
     steps = first + removal

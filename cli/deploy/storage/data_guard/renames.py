@@ -10,6 +10,7 @@ from pyswarm.cli.deploy.storage.data_guard.facts import ImageVolume, ProjectFact
 from pyswarm.cli.deploy.storage.data_guard.image_data import volume_ref
 from pyswarm.cli.deploy.storage.data_guard.moved_volumes import mounts_of, of_source, written_mounts
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import repository_of
 from pyswarm.common.docker.image_volumes import MovedVolume
 
@@ -54,8 +55,8 @@ def rename_by_image_volumes(
     volumes = project.image_volumes[old_name]
     problem = _problem(service.name, old_name, volumes[0].path, volumes[0].ref)
     if len(old_names) > 1 or _has_other_successor(old_name, service.name, other_renames):
-        commands = [f"'pyswarm service rm {old_name}'"] if old_name in project.deployed else []
-        commands += [f"'pyswarm volume adopt {volume.ref} {service.name}'" for volume in volumes]
+        commands = [quoted_command("pyswarm service rm", old_name)] if old_name in project.deployed else []
+        commands += [quoted_command("pyswarm volume adopt", volume.ref, service.name) for volume in volumes]
         raise _ambiguous_rename(project, problem, f"run {' and '.join(commands)}")
     return Rename(old_name, service.name, problem, volumes)
 
@@ -163,5 +164,5 @@ def _problem(new_name: str, old_name: str, path: str, ref: str) -> str:
 def _ambiguous_rename(project: ProjectFacts, problem: str, remedy: str) -> CliError:
     return CliError(
         f"{problem}, and several services may have been renamed: if this one was, {remedy}; "
-        f"to start empty, run '{project.choice.command} --start-empty'"
+        f"to start empty, run {quoted_command(project.choice.command, option('--start-empty'))}"
     )

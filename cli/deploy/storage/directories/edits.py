@@ -18,10 +18,12 @@ from pyswarm.cli.deploy.storage.directories import baseline as rules
 from pyswarm.cli.deploy.storage.directories.baseline import Baseline, Decision
 from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
+from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import InvalidArgument, UpdateOutOfSequence
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, BaselineInfo
@@ -222,9 +224,10 @@ def _unsent(directory: Directory, why: str) -> Edits:
 
 
 def _is_data(directory: Directory, baseline: Baseline) -> str:
+    copy = quoted_command(typed_compose(), "cp", f"{directory.portable}/FILE", "SERVICE:PATH")
     return (
         f"edits in {directory.portable} are not sent: its volume {directory.volume} is data, as {baseline.data}; "
-        f"copy a file into it with 'pyswarm compose cp {directory.portable}/FILE SERVICE:PATH'"
+        f"copy a file into it with {copy}"
     )
 
 

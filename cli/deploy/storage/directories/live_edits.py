@@ -7,7 +7,6 @@ the rules that say what an edit is.
 import base64
 import os
 import posixpath
-import shlex
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -26,6 +25,7 @@ from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, uplo
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import BaselineInfo
@@ -171,7 +171,7 @@ def _edits_below(
     if conflicts:
         raise CliError(
             f"{copy.ref} has its own version of {_shown(copy, conflicts)}, which may be the application's data: "
-            f"name each file that is to be replaced, as in '{_send_command(command, copy, conflicts[:1])}'"
+            f"name each file that is to be replaced, as in {_send_command(command, copy, conflicts[:1])}"
         )
     return [edit.name for edit in below]
 
@@ -321,17 +321,17 @@ def _warning(copy: LiveCopy, edits: Sequence[Edit], command: str) -> str:
     caveat = f", which replaces the host's own version of {_shown(copy, replaced)}" if replaced else ""
     return (
         f"{_not_sent(copy)}: this copy has changed {_shown(copy, names)}; to copy {which} and restart the tasks, "
-        f"run '{_send_command(command, copy, suggested)}'{caveat}"
+        f"run {_send_command(command, copy, suggested)}{caveat}"
     )
 
 
 def _send_command(command: str, copy: LiveCopy, names: Iterable[bytes]) -> str:
-    return " ".join([command, *(f"--send {shlex.quote(copy.portable_of(name))}" for name in names)])
+    return quoted_command(command, *(option("--send", copy.portable_of(name)) for name in names))
 
 
 def _scp_advice(copy: LiveCopy) -> str:
     suffix = "/FILE" if os.path.isdir(copy.local_path) else ""
-    return f"copy an edit with '{shlex.join(['scp', copy.portable + suffix, copy.ref + suffix])}'"
+    return f"copy an edit with {quoted_command('scp', copy.portable + suffix, copy.ref + suffix)}"
 
 
 def _shown(copy: LiveCopy, names: Sequence[bytes]) -> str:

@@ -22,7 +22,9 @@ from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, VolumeCopy, 
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
 from pyswarm.cli.deploy.storage.placement.pins import needs_host
 from pyswarm.cli.deploy.storage.placement.port_hosts import port_hosts
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.types.hosts import PathState
+from pyswarm.common.volumes.names import on_host
 
 
 class HostChoice(NamedTuple):
@@ -136,7 +138,7 @@ def _with_volumes(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
             raise refusal(
                 group,
                 f"volume {volume} is on {hostname}, but constraints or other data allow only {hostnames(hosts)}: "
-                f"move it with 'pyswarm volume move {hostname}/{volume} {hosts[0].name}'",
+                f"move it with {quoted_command('pyswarm volume move', on_host(hostname, volume), hosts[0].name)}",
             )
         hosts = having
     return hosts
@@ -159,8 +161,8 @@ def _refuse_volume_on_several_hosts(facts: Facts, group: Group, hosts: Sequence[
         raise refusal(
             group,
             f"there is a volume {unrecorded[0]} on each of {hostnames(hosts)}: take the one with the data by "
-            f"'pyswarm volume adopt HOST/{unrecorded[0]}', remove the others with 'pyswarm volume rm', "
-            f"or {CHOOSE_A_HOST}",
+            f"{quoted_command('pyswarm volume adopt', on_host('HOST', unrecorded[0]))}, remove the others with "
+            f"'pyswarm volume rm', or {CHOOSE_A_HOST}",
         )
     if needs_host(facts, group):
         raise refusal(

@@ -3,6 +3,7 @@
 from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.deploy.storage.placement.facts import Host
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.volumes.names import on_host
 
 CHOOSE_A_HOST = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
@@ -16,7 +17,7 @@ def refusal(group: Group, text: str) -> CliError:
 def move_advice(path: str, source: Host, target: Host) -> str:
     """Returns the advice to move the record that contains a path to another host."""
     ref = on_host(source.name, source.details(path).record or path)
-    return f"move it with 'pyswarm volume move {ref} {target.name}'"
+    return f"move it with {quoted_command('pyswarm volume move', ref, target.name)}"
 
 
 def left_out_notice(path: str, why: str) -> str:

@@ -9,6 +9,7 @@ from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import Group
 from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, hostnames, written_paths
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.volumes.names import is_path, on_host
 
 _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that data"
@@ -39,9 +40,9 @@ def _refuse_records_of_removed_hosts(facts: Facts, group: Group) -> None:
             if is_of_group and copy.node_id not in node_ids:
                 raise refusal(
                     group,
-                    f"{record} is on {copy.hostname}, which has left the swarm: run 'pyswarm node failover "
-                    f"{copy.hostname}', or give the data up with 'pyswarm volume rm --force "
-                    f"{on_host(copy.hostname, record)}'",
+                    f"{record} is on {copy.hostname}, which has left the swarm: run "
+                    f"{quoted_command('pyswarm node failover', copy.hostname)}, or give the data up with "
+                    f"{quoted_command('pyswarm volume rm --force', on_host(copy.hostname, record))}",
                 )
 
 
@@ -61,8 +62,8 @@ def _server_of_move_in(facts: Facts, group: Group, candidates: Sequence[Host]) -
             ref = on_host(rivals[0].name, rivals[0].details(path).record)
             raise refusal(
                 group,
-                f"the swarm keeps {path} on {rivals[0].name}: if that on {server.name} is the right data, "
-                f"give the other up with 'pyswarm volume rm {ref}'",
+                f"the swarm keeps {path} on {rivals[0].name}: if that on {server.name} is the right data, give "
+                f"the other up with {quoted_command('pyswarm volume rm', ref)}",
             )
     return server
 

@@ -12,6 +12,7 @@ from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_L
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.shared.errors import CliError
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.secret_archives import archive_of
@@ -82,7 +83,8 @@ def check_earlier(project: str, storage: Storage, volumes: list[Volume], seeds: 
         if labels.get(STACK_LABEL) != project or SOURCE_LABEL not in labels:
             continue
         source, ref = labels[SOURCE_LABEL], f"{volume['Pyswarm']['Hostname']}/{volume['Name']}"
-        path, remedy = storage.paths.absolute(source), f"or give the data up with 'pyswarm volume rm {ref}'"
+        path = storage.paths.absolute(source)
+        remedy = f"or give the data up with {quoted_command('pyswarm volume rm', ref)}"
         left_out = [f"{path}/{name}" for name in json.loads(labels.get(INNER_LABEL, "[]"))]
         for directory in seeds:
             if is_below(directory.path, path) and not any(is_within(directory.path, one) for one in left_out):
