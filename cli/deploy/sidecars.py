@@ -25,8 +25,8 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
     if not owner or owner in starting or (owner in services and not is_stopped(services[owner])):
         return ""
     state = "is stopped" if owner in services else "was removed"
-    verb = "start" if owner in services else "up"
-    return f"{owner}, whose network it uses, {state}: run {quoted_command(typed_compose(), verb)}"
+    command = quoted_command(typed_compose(), "start" if owner in services else "up")
+    return f"{owner}, whose network it uses, {state}: run {command}"
 
 
 def _owner_of(service: Service) -> str:

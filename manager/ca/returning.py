@@ -87,11 +87,11 @@ def returning_node(view: View, certificate: x509.Certificate, now: datetime) -> 
     if (reported is not None and is_valid) or is_readmitted:
         is_hosts_key = is_locked(said) and reported == credentials_of(said)
         return ReturningNode(node, peer.is_locked or is_hosts_key)
-    name = said.hostname or node.id
+    ref = view.nodes.ref_of(node.id)
     expired = f"expired on {datetime.fromtimestamp(expires_s, UTC):%Y-%m-%d}"
     reason = "has a key that the managers do not know" if is_valid else expired
     raise FailedPrecondition(
-        f"the certificate of this node {reason}: run {quoted_command('pyswarm node readmit', name)} on a manager "
+        f"the certificate of this node {reason}: run {quoted_command('pyswarm node readmit', ref)} on a manager "
         "to let it back in"
     )
 

@@ -13,6 +13,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.runtime.threads import run_in_own_thread
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.text import excerpt
+from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import BTRFS
 
 
@@ -20,9 +21,10 @@ class NoRoomForSnapshots(FailedPrecondition):
     """The volume is too full to have snapshots."""
 
     def __init__(self, name: str) -> None:
+        ref = on_host(os.uname().nodename, name)
         super().__init__(
             f"volume {name} is more than {DROP_RATIO:.0%} full, which leaves no room for snapshots: grow it with "
-            f"{quoted_command('pyswarm volume update', name, option('--size', 'SIZE'))}"
+            f"{quoted_command('pyswarm volume update', ref, option('--size', 'SIZE'))}"
         )
 
 

@@ -55,15 +55,15 @@ class TmpfsMounts:
     def check_read(self, path: str) -> None:
         """Raises CliError if the path is on a tmpfs."""
         if mount := self._mount_of(path):
-            pack = command_line("pyswarm service exec", self._task_name, "tar", "c", option("-C", mount), ".")
-            command = f"{pack} | tar x"
+            tar = command_line("pyswarm service exec", self._task_name, "tar")
+            command = f"{tar} c {option('-C', mount)} . | tar x"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot read; use: {command}")
 
     def check_write(self, path: str) -> None:
         """Raises CliError if a file at this path would be covered by a tmpfs."""
         if mount := self._mount_of(posixpath.dirname(posixpath.normpath(path))):
-            unpack = command_line("pyswarm service exec -i", self._task_name, "tar", "x", option("-C", mount))
-            command = f"tar c FILE | {unpack}"
+            tar = command_line("pyswarm service exec -i", self._task_name, "tar")
+            command = f"tar c FILE | {tar} x {option('-C', mount)}"
             raise CliError(f"{mount} is a file system in memory, which the engine cannot write to; use: {command}")
 
     def _mount_of(self, path: str) -> str:

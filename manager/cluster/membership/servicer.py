@@ -71,11 +71,11 @@ class RaftServicer(raft_pb2_grpc.RaftServicer):
             require_unpublished(self._store.view, int(port))
         if not request.confirm and not request.has_data and any(m.node_id == node_id for m in members):
             # It could vote twice in a term, and would count for entries that it no longer has.
+            ref = self._store.view.nodes.ref_of(node_id)
             raise FailedPrecondition(
                 "this node counts as a manager, but its data directory is empty: it has lost its Raft log and "
-                "votes. On another manager run "
-                f"{quoted_command('pyswarm node demote', node.description.hostname)} and then "
-                f"{quoted_command('pyswarm node promote', node.description.hostname)}"
+                f"votes. On another manager run {quoted_command('pyswarm node demote', ref)} and then "
+                f"{quoted_command('pyswarm node promote', ref)}"
             )
         if request.confirm and all(m.node_id != node_id for m in members):
             await _require_open_ports(request, self._store.view.cluster)

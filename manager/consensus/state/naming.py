@@ -1,5 +1,7 @@
 """What objects are called, and which names must be unique. Pure."""
 
+from collections.abc import Iterable
+
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
@@ -15,6 +17,14 @@ def name_of(obj: Stored) -> str:
     if isinstance(obj, Node):
         return obj.description.hostname or obj.spec.name
     return obj.name if isinstance(obj, Zone) else ""
+
+
+def node_ref(node: Node, nodes: Iterable[Node]) -> str:
+    """Returns what a suggested command calls a node: its name, or its id if another of the ``nodes`` has that name
+    too, as when a host has joined again."""
+    name = name_of(node)
+    is_shared = any(other.id != node.id and name_of(other).casefold() == name.casefold() for other in nodes)
+    return name if name and not is_shared else node.id
 
 
 def has_unique_name(obj: Stored) -> bool:

@@ -13,7 +13,7 @@ from pyswarm.common.docker.secret_versions import file_of
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import Config, Node, Secret, Service, Task, TaskSpec, Volume, VolumeClaim
 from pyswarm.manager.consensus.state.entry import Stored
-from pyswarm.manager.consensus.state.naming import name_of
+from pyswarm.manager.consensus.state.naming import name_of, node_ref
 
 T = TypeVar("T", bound=Stored)
 FileT = TypeVar("FileT", bound=Secret | Config)
@@ -186,6 +186,12 @@ class NodeTable(Table[Node]):
     def managers(self) -> list[Node]:
         """The managers: a few, among any number of workers."""
         return self.look_up(MANAGERS, True)
+
+    def ref_of(self, node_id: str) -> str:
+        """Returns what a suggested command calls the node. That is its id if its name is shared, or if the node
+        was removed."""
+        node = self.get(node_id)
+        return node_id if node is None else node_ref(node, self.named(name_of(node)))
 
 
 class VolumeTable(Table[Volume]):

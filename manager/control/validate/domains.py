@@ -60,14 +60,15 @@ def require_proxy_ports(view: View, service: Service, visible: View) -> None:
             advice = f", or constrain its tasks to nodes with the label {PROXY_LABEL}=false"
             raise port_refusal(port, publisher, routed, service, visible, advice)
     for node in hosts if starts_proxy else ():
-        _require_not_listening(node)
+        _require_not_listening(view, node)
 
 
-def _require_not_listening(node: Node) -> None:
+def _require_not_listening(view: View, node: Node) -> None:
     host = node.description.hostname or node.id
     for port in PROXY_PORTS:
         if f"tcp/{port}" in node.description.listening:
-            update = quoted_command("pyswarm node update", option("--label-add", f"{PROXY_LABEL}=false"), host)
+            label = option("--label-add", f"{PROXY_LABEL}=false")
+            update = quoted_command("pyswarm node update", label, view.nodes.ref_of(node.id))
             raise InvalidArgument(
                 f"the proxy needs port {port} for domains, but a program on host {host} listens on it: stop that, "
                 f"or keep the proxy off the host with {update}"

@@ -95,7 +95,7 @@ class VolumeCopies:
             unheard = f" ({'; '.join(left_out(nodes, answers))})" if answers.failed else ""
             raise NotFound(f"get {excerpt(name)}: no such volume{unheard}")
         if len(holders) > 1:
-            example = _volume_ref(self._store.view, holders[0], name)
+            example = on_host(self._store.view.nodes.ref_of(holders[0]), name)
             raise InvalidArgument(f"volume {name} is on {len(holders)} nodes: name one, as in {example}")
         (target,) = holders
         if is_path(name) and not request.slot:
@@ -121,7 +121,7 @@ class VolumeCopies:
         info = (await inspect_paths(self._queries, node_id, [path]))[path]
         if info.real_path in ("", path, record.real_path) or not self._store.can_store(features.PATHS_IN_PLACE):
             return []
-        ref = _volume_ref(self._store.view, node_id, path)
+        ref = on_host(self._store.view.nodes.ref_of(node_id), path)
         if not is_acceptable(info):
             reason = excerpt(info.left_out) or "has an invalid target"
             raise FailedPrecondition(f"{ref} cannot be kept like a volume, as it {reason}")
@@ -154,14 +154,6 @@ class VolumeCopies:
         requests = dict.fromkeys(nodes, VolumeQuery())
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=timeout_s)
         return {node_id: {v.name for v in listed} for node_id, listed in answers.replies.items()}, answers
-
-
-def _volume_ref(view: View, node_id: str, name: str) -> str:
-    """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node."""
-    node = view.nodes.get(node_id)
-    hostname = node.description.hostname if node is not None else ""
-    is_unique = [named.id for named in view.nodes.named(hostname)] == [node_id]
-    return on_host(hostname if is_unique else node_id, name)
 
 
 def _claimed(view: View, service: Service) -> list[tuple[VolumeClaim, Volume]]:
@@ -220,7 +212,7 @@ def _with_copies(view: View, slot: str, volume: Volume, names: Mapping[str, Coll
             hostname=other.description.hostname,
             text="not in use",
             hint="to use this data: "
-            f"{command_line('pyswarm volume adopt', _volume_ref(view, other.id, name), slot)}",
+            f"{command_line('pyswarm volume adopt', on_host(view.nodes.ref_of(other.id), name), slot)}",
         )
         # A host that has joined again is among the newest nodes.
         for other in sorted(others, key=lambda other: other.created_at, reverse=True)[:MAX_COPIES]

@@ -178,10 +178,11 @@ def _require_here(view: View, service_name: str, path: str, node: Node) -> None:
     record = innermost((volume.spec.name for volume in own), path)
     if record and all(v.node_id != node.id for v in own if v.spec.name == record):
         ref, hostname = volume_ref(view, next(v for v in own if v.spec.name == record)), node.description.hostname
+        move = quoted_command("pyswarm volume move", ref, view.nodes.ref_of(node.id))
+        adopt = quoted_command("pyswarm volume adopt", on_host(view.nodes.ref_of(node.id), record))
         raise FailedPrecondition(
             f"{service_name} keeps its data in {ref}, and may share it: once no deployed service rules "
-            f"{hostname} out, move that with {quoted_command('pyswarm volume move', ref, hostname)}, or use what "
-            f"{hostname} has with {quoted_command('pyswarm volume adopt', on_host(hostname, record))}"
+            f"{hostname} out, move that with {move}, or use what {hostname} has with {adopt}"
         )
 
 
@@ -192,7 +193,7 @@ def _require_usable(view: View, node: Node, path: str, info: PathInfo) -> None:
     if info.state is PathState.DATA and _is_outdated(view, node.id, path):
         raise FailedPrecondition(
             f"{ref} has data from before a move or a failover: rename it there, or continue with it after "
-            f"{quoted_command('pyswarm volume adopt', ref)}"
+            f"{quoted_command('pyswarm volume adopt', on_host(view.nodes.ref_of(node.id), path))}"
         )
 
 

@@ -9,7 +9,7 @@ from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.volume_data.backups import damage, records, redundancy
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
 from pyswarm.manager.volume_data.operations.steps import EVICTION, title
@@ -99,7 +99,7 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
         name, hostname = volume.spec.name, node_name(node)
         if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
-            commands.append(command_line("pyswarm volume backup", on_host(node_ref(view, node), name)))
+            commands.append(command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name)))
     intact |= {backup.original_id for backup in bad if backup.may_be_intact}
     if lost := list(dict.fromkeys(each.original_id[:12] for each in bad if each.original_id not in intact)):
         remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")

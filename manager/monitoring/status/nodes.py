@@ -16,7 +16,7 @@ from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
@@ -97,7 +97,7 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
         cause=f"{'It takes' if is_one else 'They take'} no new tasks, and no other node can run these services.",
         remedy=f"Activate {'it' if is_one else 'one or more of them'}, or add a node.",
         commands=tuple(
-            command_line("pyswarm node update --availability active", node_ref(view, node))
+            command_line("pyswarm node update --availability active", view.nodes.ref_of(node.id))
             for node in ordered[:MAX_NAMED]
         ),
     )
@@ -115,7 +115,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     has_data = any(is_needed(view, each) for each in stranded)
     if status.state is not NodeState.DOWN or (is_drained and not is_manager and not has_data):
         return None
-    ref, has_left = node_ref(view, node), status.message == LEFT_MESSAGE
+    ref, has_left = view.nodes.ref_of(node.id), status.message == LEFT_MESSAGE
     remedy = f"Start the host and pyswarmd, or repair its network ({status.addr or node.underlay_addr})."
     cause = "The managers get no heartbeats from it." if status.message == SILENT_MESSAGE else ""
     if has_left:

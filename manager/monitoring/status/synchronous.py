@@ -9,7 +9,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, node_ref
+from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.groups import Group, Groups
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
@@ -112,10 +112,7 @@ def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
     last_resort, commands = "", tuple[str, ...]()
     if is_gone(view, volume.node_id):
         last_resort = "If that is impossible, see with which copy it can continue."
-        node = view.nodes.get(volume.node_id)
-        commands = (
-            command_line("pyswarm node failover --dry-run", node_ref(view, node) if node else volume.node_id),
-        )
+        commands = (command_line("pyswarm node failover --dry-run", view.nodes.ref_of(volume.node_id)),)
     elif standby_id(volume):
         last_resort = "Only if that is impossible, continue with the copy that is left, which may lack writes."
         commands = (command_line("pyswarm volume failover", volume_ref(view, volume)),)
@@ -189,8 +186,6 @@ def _promote(view: View) -> tuple[str, ...]:
     needed = 3 - len(view.nodes.managers())
     ready = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
     workers = sorted((node for node in ready if node.spec.role is NodeRole.WORKER), key=node_name)[:needed]
-    return (
-        (command_line("pyswarm node promote", *(node_ref(view, n) for n in workers)),)
-        if len(workers) == needed
-        else ()
-    )
+    if len(workers) != needed:
+        return ()
+    return (command_line("pyswarm node promote", *(view.nodes.ref_of(worker.id) for worker in workers)),)

@@ -13,7 +13,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import defaults, protection, records
@@ -42,7 +42,7 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
     size_bytes = space.sizes.get(name, 0) if space is not None else 0
     used = "Most" if usage is None else f"{usage.used_bytes / max(usage.size_bytes, 1):.0%}"
     is_full = usage is not None and usage.used_bytes >= usage.size_bytes * FULL_RATIO
-    ref = on_host(node_ref(view, node), name)
+    ref = on_host(view.nodes.ref_of(node.id), name)
     return Problem(
         id=f"volume/{volume.id}",
         severity=Severity.ERROR if is_full else Severity.WARNING,
@@ -104,7 +104,7 @@ def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
 
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
-    ref = on_host(node_ref(view, node), volume.spec.name)
+    ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
     if volume.unprotected is Obstacle.NO_ROOM:
         remedy = "Free some disk space, add a node, or add a store with 'pyswarm backup store add'."
@@ -119,7 +119,7 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
 
 
 def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
-    ref = on_host(node_ref(view, node), volume.spec.name)
+    ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     cause = (
         f"A copy needs a longer pause than {defaults.SHORT_PAUSE_S:g} s, "
         f"so its tasks are paused once a day for up to {defaults.LONG_PAUSE_S:g} s."
@@ -164,7 +164,7 @@ def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: st
         since=since,
         cause=cause,
         remedy="Check the backup store and the node's free space, then make a backup.",
-        commands=(command_line("pyswarm volume backup", on_host(node_ref(view, node), name)),),
+        commands=(command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name)),),
     )
 
 
@@ -187,5 +187,5 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         since=state.copied_at,
         cause=f"The copy was not made: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
-        commands=(command_line("pyswarm volume inspect", on_host(node_ref(view, node), name)),),
+        commands=(command_line("pyswarm volume inspect", on_host(view.nodes.ref_of(node.id), name)),),
     )

@@ -41,9 +41,12 @@ class VolumeIndex:
         volumes: Iterable[Volume] = (),
         services: Iterable[Service] = (),
         remedies: Callable[[Volume], str] | None = None,
+        node_ref: Callable[[str], str] | None = None,
     ) -> None:
         self._services = {service.id: service for service in services}
         self._remedies = remedies
+        #: Returns what a suggested command calls the node with an id.
+        self._node_ref = node_ref
         #: By name and node.
         self._volumes: dict[str, dict[str, Volume]] = {}
         #: By name and node, the volumes that planned tasks will claim, and whether others have to follow.
@@ -209,7 +212,8 @@ class VolumeIndex:
         if name := self._taken(target, volumes):
             move = quoted_command("pyswarm volume move", ref, "NODE")
             return f": {host} has another volume {name}, so bring them to a third node, first with {move}"
-        return f": bring them together with {quoted_command('pyswarm volume move', ref, host)}"
+        target_ref = self._node_ref(target.node_id) if self._node_ref is not None else host
+        return f": bring them together with {quoted_command('pyswarm volume move', ref, target_ref)}"
 
     def _taken(self, target: Volume, volumes: Sequence[Volume]) -> str:
         """The name of one of the volumes that cannot move to the target's node, which has another of that name."""

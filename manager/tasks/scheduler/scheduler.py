@@ -59,7 +59,10 @@ class Scheduler(StoreLoop):
         nodes, tasks = list(view.nodes.values()), list(view.tasks.values())
         cluster = ClusterLoad(nodes)
         self._volumes = VolumeIndex(
-            view.volumes.values(), view.services.values(), lambda volume: remedies(self.store.view, volume)
+            view.volumes.values(),
+            view.services.values(),
+            lambda volume: remedies(self.store.view, volume),
+            lambda node_id: self.store.view.nodes.ref_of(node_id),
         )
         self._snapshot = Snapshot(
             cluster,
@@ -205,7 +208,9 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> Snapshot:
     snapshot = Snapshot(
         cluster,
         policy_of(view.cluster),
-        VolumeIndex(view.volumes.values(), view.services.values(), lambda volume: remedies(view, volume)),
+        VolumeIndex(
+            view.volumes.values(), view.services.values(), lambda volume: remedies(view, volume), view.nodes.ref_of
+        ),
         templated=templated_in(view),
         visible=visible.tasks,
         networks=view.networks.values(),

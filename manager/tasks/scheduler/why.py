@@ -11,6 +11,7 @@ from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.types import Node, NodeAvailability, NodeState, Rejection, Task, TaskDiagnosis, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
+from pyswarm.manager.consensus.state.naming import node_ref
 from pyswarm.manager.resources.allocator.transports import why_no_wireguard
 from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.tasks.scheduler.filters import (
@@ -152,6 +153,11 @@ def _name(node: Node) -> str:
     return node.description.hostname or node.spec.name or node.id
 
 
+def _ref(node: Node, snapshot: Snapshot) -> str:
+    """Returns what a suggested command calls the node."""
+    return node_ref(node, (load.node for load in snapshot.cluster.loads.values()))
+
+
 def _state(node: Node) -> str:
     if node.status.state is not NodeState.READY:
         return node.status.state.value
@@ -160,13 +166,11 @@ def _state(node: Node) -> str:
     )
 
 
-def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
     held = [load.node for load in nodes if load.node.spec.availability is not NodeAvailability.ACTIVE]
     if held:
-        return (
-            f"{quoted_command('pyswarm node update --availability active', _name(held[0]))} lets it take tasks "
-            "again"
-        )
+        activate = quoted_command("pyswarm node update --availability active", _ref(held[0], snapshot))
+        return f"{activate} lets it take tasks again"
     return "they take tasks again once the managers hear from them"
 
 
@@ -329,8 +333,8 @@ def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot)
     return f"install the package {condition.packages} on {_list([_name(load.node) for load in nodes])}"
 
 
-def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
-    adopt = quoted_command("pyswarm volume adopt", on_host(_name(nodes[0].node), "/PATH"))
+def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+    adopt = quoted_command("pyswarm volume adopt", on_host(_ref(nodes[0].node, snapshot), "/PATH"))
     return f"use what a node has there with {adopt}"
 
 

@@ -113,9 +113,10 @@ def begin(tx: Transaction, object_id: str, token: str) -> Operation:
     op = steps.begin(tx, spec, state, f"promoting the copy on {found.target}", preempt=True)
     for each in synchronous:
         switchover.request(tx, each, Intent.TAKE_OVER if has_current_standby(each) else Intent.FORCE)
+    target_ref = tx.view.nodes.ref_of(target.id)
     warnings = tuple(
         f"volume {each.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
-        f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, each), found.target)}"
+        f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, each), target_ref)}"
         for each in group.beside_first
         if each.id not in ids and not each.is_missing
     )
@@ -224,7 +225,7 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
         hostname = hostname_of(view, other)
         raise FailedPrecondition(
             f"{hostname} has a volume {name} already: run "
-            f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
+            f"{quoted_command('pyswarm volume rm', on_host(view.nodes.ref_of(target_id), name))}"
         )
 
 

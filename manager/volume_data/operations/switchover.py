@@ -150,16 +150,17 @@ def is_working(view: View, volume: Volume) -> bool:
 
 def require_promotable(view: View, volume: Volume) -> None:
     """Raises FailedPrecondition unless a user may have the volume's standby promoted."""
-    state, name, standby = state_of(volume), volume.spec.name, name_of_node(view, standby_id(volume))
+    state, name = state_of(volume), volume.spec.name
     if has_current_standby(volume):
         return
     if is_working(view, volume) and status_of(volume).condition in _UNCONFIRMED:
         raise FailedPrecondition(f"the hosts of volume {name} are connecting: try again in a minute")
     if is_working(view, volume):
+        target = view.nodes.ref_of(standby_id(volume))
+        move = quoted_command("pyswarm volume move", volume_ref(view, volume), target)
         raise FailedPrecondition(
             f"the standby of volume {name} lacks writes that {hostname_of(view, volume)} has: "
-            f"{quoted_command('pyswarm volume move', volume_ref(view, volume), standby)} waits until it is "
-            "current"
+            f"{move} waits until it is current"
         )
     if not (state.is_current or state.is_restored or state.outdated_at):
         raise FailedPrecondition(f"the standby of volume {name} has no complete copy: restore a backup instead")

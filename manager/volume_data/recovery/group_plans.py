@@ -307,9 +307,11 @@ class GroupPlanner:
     def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> Problem | None:
         hostname = node.description.hostname
         if node.spec.availability is not NodeAvailability.ACTIVE:
+            ref = self._view.nodes.ref_of(node.id)
+            activate = quoted_command("pyswarm node update --availability active", ref)
             return Problem(
                 cause=f"{hostname} takes no new tasks",
-                remedy=f"run {quoted_command('pyswarm node update --availability active', hostname)}",
+                remedy=f"run {activate}",
             )
         waiting = [volume for volume in lost if self._replacing(volume) is None]
         try:

@@ -214,8 +214,7 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     """The advice for a host that is down; None if nothing waits for it."""
-    is_unique = [node.id for node in view.nodes.named(plan.hostname)] == [plan.node_id]
-    ref = plan.hostname if is_unique else plan.node_id
+    ref = view.nodes.ref_of(plan.node_id)
     rest = (
         [f"{abridged([each.name for each in plan.blocked], _MAX_NAMED)} cannot continue"] if plan.blocked else []
     )

@@ -82,16 +82,17 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     running = running_for(tx.view, plan.node_id)
     if running is not None and not (token == token_of(plan) and _does_more(tx.view, plan, running)):
         return running
+    ref = tx.view.nodes.ref_of(plan.node_id)
     if not is_gone(tx.view, plan.node_id):
         raise FailedPrecondition(
             f"{plan.hostname} is up, and a failover would lose its latest writes: move its services and data "
-            f"with {quoted_command('pyswarm node update --availability drain --move-data', plan.hostname)}, or "
+            f"with {quoted_command('pyswarm node update --availability drain --move-data', ref)}, or "
             "switch it off first"
         )
     if plan.needs_upgrade:
         raise FailedPrecondition(
             "'node failover' needs all managers upgraded: use 'pyswarm volume failover' for each volume with a "
-            f"standby, and then {quoted_command('pyswarm backup recover', plan.hostname)}"
+            f"standby, and then {quoted_command('pyswarm backup recover', ref)}"
         )
     if token not in ("", token_of(plan)):
         raise UpdateOutOfSequence(f"the plan for {plan.hostname} has changed since it was shown: try again")
@@ -224,7 +225,8 @@ def _cancel(tx: Transaction, op: Operation, group: _Group) -> Operation:
 
 def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Operation:
     """For a group whose new node is lost too. Another copy may lose more, so the user has to confirm it."""
-    error = f"{group.plan.hostname} is down too; run {quoted_command('pyswarm node failover', op.spec.name)} again"
+    failover = quoted_command("pyswarm node failover", tx.view.nodes.ref_of(state.node_id))
+    error = f"{group.plan.hostname} is down too; run {failover} again"
     part = tx.view.operations.find(group.part_id)
     # Its cleanup waits for that node, which must not hold up the next failover.
     lost_ids = {volume.volume_id for volume in group.plan.volumes}

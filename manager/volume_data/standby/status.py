@@ -41,7 +41,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         newer = _hostname(view, state.newer_node_id)
         warnings.append(
             f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
-            f"{quoted_command('pyswarm volume failover', on_host(_hostname(view, volume.node_id), name))}, or "
+            f"{quoted_command('pyswarm volume failover', on_host(view.nodes.ref_of(volume.node_id), name))}, or "
             f"remove {newer}/{name}"
         )
     if state.unsent in listed:
