@@ -8,13 +8,14 @@ from typing import Generic, TypeVar
 import msgspec
 
 from pyswarm.agent.engine.support import cpuset_cpus
+from pyswarm.agent.host.kernel import needs_reboot
 from pyswarm.agent.host.listening import ListeningPorts
 from pyswarm.common.drbd.kernel_module import find_drbd
 from pyswarm.common.drbd.support import DrbdSupport, with_drbd_support
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.network.host_addresses import public_candidates
 from pyswarm.common.nodes.engine_support import with_cpuset
-from pyswarm.common.nodes.reboots import REBOOT_REQUIRED_FILE, with_reboot_required
+from pyswarm.common.nodes.reboots import with_reboot_required
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
@@ -189,7 +190,7 @@ async def _public_addrs_now() -> tuple[str, ...]:
 
 
 async def _needs_reboot_now() -> bool:
-    return await asyncio.to_thread(os.path.exists, REBOOT_REQUIRED_FILE)
+    return await asyncio.to_thread(needs_reboot)
 
 
 def _shares_now() -> dict[str, str]:

@@ -1,15 +1,11 @@
 """Hosts that ask for a reboot, and nodes that are being rebooted. Pure."""
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.docker.labels import REBOOT_LABEL
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, PluginDescription
 
-#: Packages of Debian and Ubuntu create it.
-REBOOT_REQUIRED_FILE: Final = "/run/reboot-required"
 #: A plugin, unlike a field, is stored by managers of every release.
 _PLUGIN = PluginDescription(type=PLUGIN_TYPE, name="reboot-required")
 

@@ -1,0 +1,45 @@
+"""Finds out whether this host needs a reboot for its updates.
+
+Some packages ask for one with a file. Debian's kernels do so only if ``unattended-upgrades`` is installed, so the
+kernels in ``/boot`` are compared with the running one too.
+"""
+
+import os
+import re
+import time
+from pathlib import Path
+
+_REBOOT_REQUIRED_FILE = Path("/run/reboot-required")
+_BOOT_DIRECTORY = Path("/boot")
+_IMAGE_PREFIX = "vmlinuz-"
+#: The flavour of a release such as ``6.12.43+deb13-cloud-amd64`` begins at the first dash before a letter.
+_FLAVOUR_START = re.compile(r"-(?=[a-z])")
+
+
+def needs_reboot() -> bool:
+    """Returns whether a package has asked for a reboot, or a reboot would start a new kernel."""
+    booted_at_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+    return _REBOOT_REQUIRED_FILE.exists() or has_new_kernel(_BOOT_DIRECTORY, os.uname().release, booted_at_s)
+
+
+def has_new_kernel(boot_directory: Path, running_release: str, booted_at_s: float) -> bool:
+    """Returns whether the running kernel was replaced since the boot, or a later one of its flavour installed.
+
+    A later kernel that was there at the boot does not count, as the boot loader has not chosen it. Nor does any
+    kernel on a host whose own is not in the directory, such as a container.
+    """
+    if not (boot_directory / f"{_IMAGE_PREFIX}{running_release}").exists():
+        return False
+    running_version, running_flavour = _parse_release(running_release)
+    for image in boot_directory.glob(f"{_IMAGE_PREFIX}*"):
+        version, flavour = _parse_release(image.name.removeprefix(_IMAGE_PREFIX))
+        # The time of modification is that of the package's build. The inode's time is that of its installation.
+        if flavour == running_flavour and version >= running_version and image.lstat().st_ctime > booted_at_s:
+            return True
+    return False
+
+
+def _parse_release(release: str) -> tuple[list[int], list[str]]:
+    """Returns the numbers of a release's version, and the words of its flavour."""
+    version, *flavour = _FLAVOUR_START.split(release)
+    return [int(number) for number in re.findall(r"\d+", version)], flavour
