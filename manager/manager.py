@@ -52,6 +52,7 @@ from pyswarm.manager.nodes.enginelinks import EngineLinks, EngineLinksServicer, 
 from pyswarm.manager.nodes.logs import LogBrokerServicer, LogsServicer
 from pyswarm.manager.nodes.queries import NodeQueriesServicer
 from pyswarm.manager.parts import Parts
+from pyswarm.manager.resources.domains.metrics import DomainMetrics
 from pyswarm.manager.tasks.dispatcher import DispatcherServicer
 from pyswarm.manager.tasks.images import ImageNeeds, ImagesServicer, ImageSupply, LayerCache
 from pyswarm.manager.volume_data.synchronous.servicer import SynchronousServicer
@@ -308,6 +309,7 @@ class Manager:
             stored_images=parts.stored_images.known_keys,
             missing_images=lambda: parts.image_loop.missing,
             refused_hosts=parts.dispatcher.conflicts.refused,
+            recent_requests=lambda service_id: parts.usage.ledger.recent_requests(service_id),
         )
         self._owner.spawn(status.run(), "status")
         self._owner.spawn(status.losses.run(), "host-losses")
@@ -315,6 +317,7 @@ class Manager:
         notifier = Notifier(self._store, raft, self._clock, status, node_id=node_id, is_reachable=is_reachable)
         self._owner.spawn(notifier.run(), "notify")
         self._collectors.register(HostLossMetrics(status.losses))
+        DomainMetrics(self._store, self._clock, self._collectors, lambda: status.domains.availability)
         self._control = ControlServicer(
             self._store,
             raft,

@@ -27,7 +27,6 @@ from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.streams.hub import StreamHub
 from pyswarm.manager.resources.allocator import Allocator
 from pyswarm.manager.resources.domains.loop import CertificateLoop
-from pyswarm.manager.resources.domains.metrics import DomainMetrics
 from pyswarm.manager.resources.volume_records.path_loop import PathKeeper
 from pyswarm.manager.resources.volume_records.presence import PresenceWatcher
 from pyswarm.manager.resources.volume_records.rejoin import RejoinWatcher
@@ -110,7 +109,6 @@ class Parts:
         self.surveys = Surveys(self.jobs, clock)
         self.operations = OperationLoop(store, clock, self.jobs, KINDS, collectors)
         BackupMetrics(store, clock, collectors)
-        DomainMetrics(store, clock, collectors)
         self.usage = UsageLoop(store, clock, queries)
         self.streams = StreamHub(store, clock)
         self.buckets = Buckets()

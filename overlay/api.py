@@ -10,6 +10,7 @@ import msgspec
 from pyswarm.common.types import NetworkMap, NetworkTransport, NodeReport
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.antispoof.plan import Sender
 from pyswarm.overlay.bridge import bridge_network_options, engine_range
 from pyswarm.overlay.datapath import overhead_bytes, overlay_mtu, peer_addrs, uses_forwarder
@@ -167,8 +168,8 @@ class Overlay:
         if self._parts.proxy is not None:
             self._parts.proxy.configure(settings, certificates)
 
-    def request_totals(self) -> Mapping[str, tuple[int, int]]:
-        """The requests that this host's proxy has served and the errors among them, by the service's name."""
+    def request_totals(self) -> Mapping[str, RequestCounts]:
+        """Returns how the requests to this host's proxy have ended, by the service's name."""
         return self._parts.requests.totals()
 
     async def until_withdrawn(self) -> None:

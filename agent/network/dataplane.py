@@ -7,6 +7,7 @@ from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.types import Network, NodeReport
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 from pyswarm.proto import queries
 
@@ -34,8 +35,8 @@ class DataPlane(Protocol):
         """Runs the HTTPS proxy with these settings and the PEM of each name; without settings, ends it."""
         ...
 
-    def request_totals(self) -> Mapping[str, tuple[int, int]]:
-        """The requests that this host's proxy has served and the errors among them, by the service's name."""
+    def request_totals(self) -> Mapping[str, RequestCounts]:
+        """Returns how the requests to this host's proxy have ended, by the service's name."""
         ...
 
     async def until_withdrawn(self) -> None:

@@ -7,9 +7,8 @@ from pyswarm.agent.host.listening import reachable_ports
 from pyswarm.common.docker.update_order import Port
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S
 
-#: After this time a task counts as ready all the same, as its port may be wrong or unused.
-LISTEN_TIMEOUT_S = 60.0
 #: Files often declare ports that are not in use, such as a debugger's. They get this long after the others.
 OPTIONAL_TIMEOUT_S = 5.0
 _FIRST_POLL_S, _LONGEST_POLL_S = 0.02, 0.25

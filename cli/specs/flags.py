@@ -84,6 +84,11 @@ _SHARED = (
     ),
     _option("--domain-certificate", metavar="SECRET", help="Secret with your own certificate chain and key"),
     _option(
+        "--domain-errors",
+        type=setting_type("action", labels.DOMAIN_ERRORS_LABEL),
+        help="What 'status' does if most responses have a 5xx status: warn or ignore [warn]",
+    ),
+    _option(
         "--domain-port",
         type=setting_type("port", labels.DOMAIN_PORT_LABEL),
         help="Port on which tasks serve HTTP [the image's, else 80]",

@@ -71,11 +71,13 @@ DOMAIN_STICKY_LABEL = "pyswarm.domain.sticky"
 DOMAIN_TIMEOUT_LABEL = "pyswarm.domain.timeout"
 #: What the tasks speak: ``http`` or ``h2c``.
 DOMAIN_PROTOCOL_LABEL = "pyswarm.domain.protocol"
+#: ``ignore`` turns off the warning that most requests end with a 5xx status.
+DOMAIN_ERRORS_LABEL = "pyswarm.domain.errors"
 #: On a service or its containers: the networks of the clients that reach its published ports.
 PORTS_ALLOW_LABEL = "pyswarm.ports.allow"
 DOMAIN_LABELS = (
     *(DOMAIN_LABEL, DOMAIN_PORT_LABEL, DOMAIN_CERTIFICATE_LABEL, DOMAIN_REDIRECT_LABEL, DOMAIN_AUTH_LABEL),
-    *(DOMAIN_ALLOW_LABEL, DOMAIN_STICKY_LABEL, DOMAIN_TIMEOUT_LABEL, DOMAIN_PROTOCOL_LABEL),
+    *(DOMAIN_ALLOW_LABEL, DOMAIN_STICKY_LABEL, DOMAIN_TIMEOUT_LABEL, DOMAIN_PROTOCOL_LABEL, DOMAIN_ERRORS_LABEL),
 )
 #: Those that name a secret.
 DOMAIN_SECRET_LABELS = (DOMAIN_CERTIFICATE_LABEL, DOMAIN_AUTH_LABEL)

@@ -13,6 +13,7 @@ from pyswarm.common.docker.labels import (
     DOMAIN_ALLOW_LABEL,
     DOMAIN_AUTH_LABEL,
     DOMAIN_CERTIFICATE_LABEL,
+    DOMAIN_ERRORS_LABEL,
     DOMAIN_LABEL,
     DOMAIN_PORT_LABEL,
     DOMAIN_PROTOCOL_LABEL,
@@ -24,6 +25,7 @@ from pyswarm.common.docker.labels import (
 )
 from pyswarm.common.domains.options import (
     parse_allow,
+    parse_ignores_errors,
     parse_is_h2c,
     parse_port,
     parse_secret_name,
@@ -85,6 +87,14 @@ def protection_of(spec: ServiceSpec) -> dict[str, str]:
     return {label: labels[label] for label in PROTECTION_LABELS if labels.get(label, "").strip()}
 
 
+def ignores_errors(spec: ServiceSpec) -> bool:
+    """Whether the service's responses with a 5xx status cause no warning."""
+    try:
+        return parse_ignores_errors(labels_of(spec).get(DOMAIN_ERRORS_LABEL, "").strip())
+    except InvalidArgument:
+        return False  # the label is missing, or a manager of an earlier release has stored it unchecked
+
+
 def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
     """The labels without which ``previous`` would serve its domains to everybody."""
     if not labels_of(previous).get(DOMAIN_LABEL, "").strip():
@@ -127,6 +137,7 @@ def read_labels(labels: Mapping[str, str]) -> DomainLabels:
         ports={str(domain): own for domain, own in ports.items() if own},
         is_h2c=read(DOMAIN_PROTOCOL_LABEL, parse_is_h2c, default=False),
     )
+    read(DOMAIN_ERRORS_LABEL, parse_ignores_errors, default=False)  # only checked here: see `ignores_errors`
     if not ports:
         return DomainLabels()
     if all(ports.values()):

@@ -80,6 +80,13 @@ def parse_is_h2c(text: str) -> bool:
     return text.lower() == "h2c"
 
 
+def parse_ignores_errors(text: str) -> bool:
+    """Whether responses with a 5xx status cause no warning."""
+    if text.lower() not in ("warn", "ignore"):
+        raise _invalid("errors", text, "it must be warn, or ignore for no warning about 5xx responses")
+    return text.lower() == "ignore"
+
+
 def empty_protection(label: str) -> str:
     """Why one of ``PROTECTION_LABELS`` must not be empty, as it is when a variable was not set."""
     return f"the label {label} is empty, which protects nothing: give it a value, or remove it"

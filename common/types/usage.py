@@ -1,8 +1,10 @@
 """What services and nodes use: the samples that agents take, and what the API makes of them."""
 
+import operator
 from typing import Annotated, Final, Generic, TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from pyswarm.common.types.base import Object
 
@@ -14,6 +16,7 @@ STEPS: Final = 240
 T = TypeVar("T")
 #: The bounds keep NaN and infinity, which JSON cannot express, out of sums.
 _Amount = Annotated[float, msgspec.Meta(ge=0, le=1e18)]
+_Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Used(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -24,6 +27,26 @@ class Used(msgspec.Struct, frozen=True, array_like=True, gc=False):
     memory_bytes: _Amount = 0
     requests: _Amount = 0
     errors: _Amount = 0
+
+
+class RequestCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """How the requests for a service's domains have ended."""
+
+    total: _Count = 0
+    #: The requests with a status of 500 or above, from a task or from the proxy.
+    errors: _Count = 0
+    #: The requests that have certainly reached a task. A redirect by the proxy, for example, has not.
+    connected: _Count = 0
+    #: The errors for which the proxy could connect to no task.
+    unconnected: _Count = 0
+
+    def __add__(self, other: "RequestCounts") -> "RequestCounts":
+        return RequestCounts(*map(operator.add, astuple(self), astuple(other)))
+
+    def since(self, earlier: "RequestCounts") -> "RequestCounts":
+        """Returns what was counted after ``earlier``, or everything if the counters were reset in between."""
+        differences = list(map(operator.sub, astuple(self), astuple(earlier)))
+        return self if min(differences) < 0 else RequestCounts(*differences)
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
@@ -39,6 +62,8 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     #: Of the file system with the fewest free ones; both 0 if none has a limit.
     free_inodes: _Amount = 0
     inodes: _Amount = 0
+    #: More about the requests in ``proxied``. Nodes of release 0.5 do not send it.
+    requests: dict[str, RequestCounts] = {}
 
 
 class SampleQuery(Object, frozen=True):

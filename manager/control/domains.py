@@ -6,9 +6,9 @@ from pyswarm.common.domains.labels import names_of, parse_domain, parse_name
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
-from pyswarm.common.types import Service, timestamp
+from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.common.types.domain_status import DomainProblem, DomainStatus
+from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, Listener
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -16,13 +16,16 @@ from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
+from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.domains import local_ca
+from pyswarm.manager.resources.domains.availability import Availability, still_valid
 from pyswarm.manager.resources.domains.closed_paths import closed_paths, release_path
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.keys import ensure_keys
 from pyswarm.manager.resources.domains.plan import with_issued
-from pyswarm.manager.resources.domains.status import DomainStatuses, serving_tasks, why_port
+from pyswarm.manager.resources.domains.status import DomainStatuses
+from pyswarm.manager.resources.domains.tasks import reachable_ports, routed_domains, serving_tasks, why_port
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import CONTAINER_LISTENERS
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -34,7 +37,10 @@ _LISTENERS_TIMEOUT_S = 2.0
 class DomainControl:
     """Users who are limited to stacks see the domains of their services."""
 
-    def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker) -> None:
+    def __init__(
+        self, store: Store, raft: RaftLeadership, clock: Clock, queries: QueryBroker, observer: DomainObserver
+    ) -> None:
+        self._observer = observer
         self._store = store
         self._raft = raft
         self._clock = clock
@@ -42,10 +48,11 @@ class DomainControl:
 
     @handles(calls.LIST_DOMAINS, local=lambda request: request.stale)
     async def statuses(self, request: pb.ListDomainsRequest, _context: Context) -> pb.ListReply:
-        """All domains, by name and path, as this manager's store has them."""
+        """All domains, by name and path, as this manager's store has them. Only the leader
+        knows of failing requests."""
         await wait_until_readable(self._store, self._raft, request.stale)
         view, slices = callers_view(self._store.view), Slices(self._clock)
-        statuses = DomainStatuses(view, timestamp(self._clock.now()))
+        statuses = DomainStatuses(view, timestamp(self._clock.now()), self._observer.availability)
         found = [statuses.of_closed(each) for each in closed_paths(view, require_caller(view, ORIGIN.get()))]
         for service in [service for service in view.services.values() if service.endpoint.domains]:
             found += statuses.of(service)
@@ -56,24 +63,29 @@ class DomainControl:
         """The domains of one service. This also asks a host whether a task listens on their ports."""
         if not service.endpoint.domains:
             return ()
-        problems = await self._check_ports(service)
-        statuses = DomainStatuses(self._store.view, timestamp(self._clock.now()))
+        view = self._store.view
+        availability = self._observer.availability.get(service.id, Availability())
+        problems: dict[str, DomainProblem] = {}
+        task = max(serving_tasks(view, service), key=lambda task: task.created_at, default=None)
+        if task is not None and (listeners := await self._ask_listeners(task)) is not None:
+            availability = still_valid(availability, task)
+            for domain in routed_domains(service):
+                if task.port_of(domain) not in reachable_ports(listeners):
+                    problems[str(domain)] = why_port(task, domain, listeners)
+        statuses = DomainStatuses(view, timestamp(self._clock.now()), {service.id: availability})
         return tuple(statuses.of(service, problems))
 
-    async def _check_ports(self, service: Service) -> dict[str, DomainProblem]:
-        task = max(serving_tasks(self._store.view, service), key=lambda task: task.created_at, default=None)
-        if task is None or task.status.container_status is None:
-            return {}
+    async def _ask_listeners(self, task: Task) -> list[Listener] | None:
+        """Returns None without an answer, as the rest of the explanation is still of use."""
+        if task.status.container_status is None:
+            return None
         container_id = task.status.container_status.container_id
         try:
-            listeners = await self._queries.ask(
+            return await self._queries.ask(
                 task.node_id, CONTAINER_LISTENERS, container_id, at_most_s=_LISTENERS_TIMEOUT_S
             )
         except PyswarmError:
-            return {}  # the rest of the explanation is still of use
-        redirects = service.endpoint.domain_options.redirects
-        routed = (domain for domain in service.endpoint.domains if domain.name not in redirects)
-        return {str(domain): problem for domain in routed if (problem := why_port(task, domain, listeners))}
+            return None
 
     @handles(calls.GET_DOMAIN_CA)
     async def root_certificate(self, _request: pb.Empty, _context: Context) -> pb.DomainCA:

@@ -121,7 +121,7 @@ class ControlServicer:
         volume_copies = VolumeCopies(store, raft, queries)
         mounted = MountedVolumes(store, queries)
         image_copies = ImageCopies(store, queries)
-        domains = DomainControl(store, raft, clock, queries)
+        domains = DomainControl(store, raft, clock, queries, status.domains)
         users = UserActions(store, clock)
         registries = RegistryControl(store)
         locks, check = ProjectLocks(store, clock), StackCheck(store, raft, clock, mounted)
@@ -160,7 +160,7 @@ class ControlServicer:
             ServiceLifecycle(store, queries),
             StackComparison(store, raft, image_copies),
             StatusControl(store, raft, self._leader, status, queries),
-            UsageControl(store, clock, usage, status.losses),
+            UsageControl(store, clock, usage, status.losses, status.domains),
             UserControl(users, self.auditor),
             VolumeBackups(store, volumes, queries),
             VolumeUpdates(store, clock, queries, volumes),

@@ -13,6 +13,7 @@ from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
 from pyswarm.manager.monitoring.status.host_loss_metrics import host_loss_metrics
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
@@ -27,7 +28,10 @@ from pyswarm.proto.v1 import control_pb2 as pb
 class UsageControl:
     """Users who are limited to stacks see the usage of their services."""
 
-    def __init__(self, store: Store, clock: Clock, usage: UsageLoop, losses: HostLosses) -> None:
+    def __init__(
+        self, store: Store, clock: Clock, usage: UsageLoop, losses: HostLosses, domains: DomainObserver
+    ) -> None:
+        self._domains = domains
         self._losses = losses
         self._store = store
         self._clock = clock
@@ -61,7 +65,7 @@ class UsageControl:
             *service_metrics(view, self._usage),
             # What is left of a node depends on the reservations of all stacks.
             *node_metrics(self._store.view, self._usage),
-            *domain_metrics(view, now_s),
+            *domain_metrics(view, now_s, self._domains.availability),
             *backup_metrics(view, now_s),
             *host_loss_metrics([visible_part(plan, view) for plan in self._losses.latest]),
         )

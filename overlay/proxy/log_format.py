@@ -1,10 +1,13 @@
 """The line that haproxy logs for each request, from which metrics and access log are made. Pure.
 
-A line begins with service, status, duration and termination state. With the access log on, a tab and the details
-follow. haproxy's own statistics would not do: they have no histogram, and each reload resets them.
+A line begins with service, status, duration, and the termination states of both frontends. With the access log on,
+a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and each reload resets
+them.
 """
 
 import re
+from enum import Enum, auto
+from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -21,11 +24,17 @@ _MISSING = ("-", "<NOSRV>", "<BADREQ>")
 ABANDONED = 499
 #: The termination states in which haproxy logs such a request as 503 or 400. In others it has no status.
 _ABANDONED_STATES = (b"CC", b"CH")
+#: The termination states of a connection to a task that was refused or has timed out.
+_UNCONNECTED_STATES = (b"SC", b"sC")
+#: The first letters of the termination states in which the clients' frontend has answered by itself.
+_OWN_ANSWER_STATES = (b"L", b"P")
+#: The protection of a domain answers with these in the second frontend, so they look like the answers of a task.
+_PROTECTION_STATUSES = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS)
 _SERVER_HEADER = "pyswarm-server"
 
-_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts"
-#: A worker that was started by release 0.4 logs no state.
-_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)(?: ([A-Za-z-]{2}))?")
+_SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc]"
+#: A worker that was started by release 0.4 logs no state, and one of release 0.5 only the first.
+_SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)(?: ([A-Za-z-]{2})(\S*))?")
 #: Only the last field can contain spaces, so a client cannot shift the others.
 _DETAILS_FORMAT = (
     "%[date(0,ms)] %ci %[var(txn.client)] %B %[var(txn.log_server),url_enc] %ts%[var(txn.failure),url_enc] %HV %HM"
@@ -34,12 +43,22 @@ _DETAILS_FORMAT = (
 _DETAILS = re.compile(r"(\d+) (\S+) (\S+) (\d+) (\S+) (\S+) (\S+) (\S+) (\S+) ?(\S*) ?(.*)", re.ASCII)
 
 
+class Connection(Enum):
+    """Whether the proxy has connected to a task for a request."""
+
+    MADE = auto()
+    FAILED = auto()
+    #: The proxy may have answered by itself, or the client has left before the answer.
+    UNKNOWN = auto()
+
+
 class Summary(NamedTuple):
     """A request that has ended. ``service`` is empty if its domain is no service's."""
 
     service: str
     status: int
     duration_ms: int
+    connection: Connection = Connection.UNKNOWN
 
 
 def log_lines(access_log: bool) -> tuple[str, ...]:
@@ -71,8 +90,20 @@ def parse_summary(text: bytes) -> Summary | None:
     found = _SUMMARY.fullmatch(text)
     if found is None:
         return None
-    status = ABANDONED if found[4] in _ABANDONED_STATES else int(found[2])
-    return Summary(_given(found[1].decode()), status if status > 0 else ABANDONED, max(int(found[3]), 0))
+    status, state, second_state = int(found[2]), found[4] or b"", found[5] or b""
+    if status <= 0 or state in _ABANDONED_STATES:
+        status = ABANDONED
+    connection = _connection(status, state, second_state)
+    return Summary(_given(found[1].decode()), status, max(int(found[3]), 0), connection)
+
+
+def _connection(status: int, state: bytes, second_state: bytes) -> Connection:
+    is_unconnected = state in _UNCONNECTED_STATES or second_state in _UNCONNECTED_STATES
+    if is_unconnected and status == HTTPStatus.SERVICE_UNAVAILABLE:
+        return Connection.FAILED
+    if status == ABANDONED or status in _PROTECTION_STATUSES or state.startswith(_OWN_ANSWER_STATES):
+        return Connection.UNKNOWN
+    return Connection.MADE
 
 
 def access_entry(line: bytes) -> bytes:

@@ -11,7 +11,8 @@ from prometheus_client import CollectorRegistry, Metric
 from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 
-from pyswarm.overlay.proxy.log_format import ABANDONED, Summary
+from pyswarm.common.types.usage import RequestCounts
+from pyswarm.overlay.proxy.log_format import ABANDONED, Connection, Summary
 
 _BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000)
 _BOUNDS = (*(str(bound_ms / 1000) for bound_ms in _BUCKETS_MS), "+Inf")
@@ -21,6 +22,7 @@ _KNOWN_CODES = frozenset({*HTTPStatus, ABANDONED})
 @dataclass
 class _Requests:
     codes: Counter[str] = field(default_factory=Counter)
+    connections: Counter[Connection] = field(default_factory=Counter)
     buckets: list[int] = field(default_factory=lambda: [0] * len(_BOUNDS))
     total_ms: int = 0
 
@@ -45,6 +47,7 @@ class RequestMetrics(Collector):
             return
         service = self._services.get(request.service) or self._services.setdefault(request.service, _Requests())
         service.codes[code] += count
+        service.connections[request.connection] += count
         # How long a WebSocket stayed open is no latency.
         if request.status != HTTPStatus.SWITCHING_PROTOCOLS:
             service.buckets[bisect_left(_BUCKETS_MS, request.duration_ms)] += count
@@ -54,10 +57,15 @@ class RequestMetrics(Collector):
         """Forgets all services but those with these names."""
         self._services = {name: counts for name, counts in self._services.items() if name in services}
 
-    def totals(self) -> dict[str, tuple[int, int]]:
-        """By service, the number of all requests, and of those with a status of 5xx."""
+    def totals(self) -> dict[str, RequestCounts]:
+        """Returns how the requests have ended so far, by the name of their service."""
         return {
-            name: (service.codes.total(), sum(count for code, count in service.codes.items() if code[0] == "5"))
+            name: RequestCounts(
+                total=service.codes.total(),
+                errors=sum(count for code, count in service.codes.items() if code[0] == "5"),
+                connected=service.connections[Connection.MADE],
+                unconnected=service.connections[Connection.FAILED],
+            )
             for name, service in self._services.items()
         }
 

@@ -12,6 +12,7 @@ from support.proxy_bench import ProxyBench, proxy_bench, route, until
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.proxy.access_log import AccessLog
 from pyswarm.overlay.proxy.metrics import RequestMetrics
 from pyswarm.overlay.proxy.request_log import RequestLog
@@ -21,6 +22,7 @@ class Observed(NamedTuple):
     bench: ProxyBench
     collectors: CollectorRegistry
     access_log: Path
+    metrics: RequestMetrics
 
     def count(self, service: str, code: int) -> float | None:
         labels = {"service": service, "code": str(code)}
@@ -34,8 +36,10 @@ class Observed(NamedTuple):
 @pytest.fixture
 async def seen(tmp_path: Path, haproxy_release: None) -> AsyncIterator[Observed]:
     async with proxy_bench() as bench:
-        seen, tasks = Observed(bench, CollectorRegistry(), tmp_path / "access.log"), TaskGroupOwner("test")
-        metrics, access_log = RequestMetrics(seen.collectors), AccessLog(seen.access_log)
+        collectors, tasks = CollectorRegistry(), TaskGroupOwner("test")
+        metrics = RequestMetrics(collectors)
+        seen = Observed(bench, collectors, tmp_path / "access.log", metrics)
+        access_log = AccessLog(seen.access_log)
         tasks.spawn(RequestLog(bench.process.directory.parent, metrics, access_log, SystemClock()).run(), "log")
         yield seen
         await tasks.stop()
@@ -86,6 +90,17 @@ async def test_a_request_without_an_answer_is_logged_once(seen: Observed) -> Non
         (503, "", "SC"),
     ]
     assert not [name for name in reply.headers if name.startswith("pyswarm")]
+
+
+async def test_failed_connections_are_told_from_the_answers_of_tasks_and_of_the_proxy(seen: Observed) -> None:
+    bench, app = seen.bench, await seen.bench.app("task1")
+    await bench.serve(route("shop", "shop.test", app))
+    assert [await bench.task_of("shop.test", path) for path in ("/", "/status/503")] == ["task1", 503]
+    assert (await bench.raw(None, "shop.test")).status == 308
+    app.kill()
+    assert [await bench.task_of("shop.test", "/", method) for method in ("GET", "POST")] == [503, 503]
+    await until(lambda: seen.count("shop", 503) == 3, "all are counted")
+    assert seen.metrics.totals() == {"shop": RequestCounts(total=5, errors=3, connected=2, unconnected=2)}
 
 
 async def test_a_client_that_leaves_is_not_counted_as_a_bad_request(seen: Observed) -> None:

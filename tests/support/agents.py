@@ -39,6 +39,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.proxy import ProxySettings
+from pyswarm.common.types.usage import RequestCounts
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, OverlayError, Sender
 from support.deadline import Deadline
 
@@ -208,7 +209,7 @@ class RememberingOverlay:
     def set_sender(self, client_id: str, sender: Sender) -> None:
         self.senders[client_id] = sender
 
-    def request_totals(self) -> Mapping[str, tuple[int, int]]:
+    def request_totals(self) -> Mapping[str, RequestCounts]:
         return {}
 
     async def restrict_ports(self, task_id: str) -> None:

@@ -7,6 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from pyswarm.agent.host.usage.kernel import KernelCounters
 from pyswarm.agent.host.usage.sampler import RunningContainer, UsageSampler
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types.usage import RequestCounts
 
 MIB = 1024 * 1024
 
@@ -17,7 +18,7 @@ class SampledHost:
     def __init__(self, root: Path, clock: Clock) -> None:
         self._root = root
         self.containers: dict[str, RunningContainer] = {}
-        self.requests: dict[str, tuple[int, int]] = {}
+        self.requests: dict[str, RequestCounts] = {}
         self.sampler = UsageSampler(
             clock,
             KernelCounters(root),

@@ -14,7 +14,7 @@ from pyswarm.agent.host.usage.kernel import Cgroup, Counters, KernelCounters
 from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types.usage import STEP_S, STEPS, Sample, SamplePage, SampleQuery, Used
+from pyswarm.common.types.usage import STEP_S, STEPS, RequestCounts, Sample, SamplePage, SampleQuery, Used
 from pyswarm.proto import queries
 
 log = get_logger("agent")
@@ -32,14 +32,14 @@ class RunningContainer(NamedTuple):
 
 
 class _Reading(NamedTuple):
-    """The counters at one moment. ``requests`` has the requests and errors so far, by the name of a service.
+    """The counters at one moment. ``requests`` has the requests so far, by the name of a service.
     ``unreadable`` says why the other containers have no counters."""
 
     at_s: float
     host: Counters
     containers: dict[RunningContainer, Counters]
     unreadable: dict[RunningContainer, str]
-    requests: Mapping[str, tuple[int, int]]
+    requests: Mapping[str, RequestCounts]
     disk_used_bytes: int
     disk_size_bytes: int
     free_inodes: int
@@ -56,7 +56,7 @@ class UsageSampler:
         kernel: KernelCounters,
         *,
         containers: Callable[[], Sequence[RunningContainer]],
-        requests: Callable[[], Mapping[str, tuple[int, int]]],
+        requests: Callable[[], Mapping[str, RequestCounts]],
         data_dirs: Callable[[], Sequence[str]],
     ) -> None:
         self._clock = clock
@@ -128,7 +128,7 @@ class UsageSampler:
         self,
         at_s: float,
         containers: Sequence[RunningContainer],
-        requests: Mapping[str, tuple[int, int]],
+        requests: Mapping[str, RequestCounts],
         data_dirs: Sequence[str],
     ) -> _Reading:
         known, self._cgroups = self._cgroups, {}
@@ -177,14 +177,13 @@ def _sample(before: _Reading, after: _Reading) -> Sample:
             cpu_s = counters.cpu_s if counters.cpu_s <= host_cpu_s else 0.0
         others = containers.get(container.service_id, Used())
         containers[container.service_id] = Used(others.cpu_s + cpu_s, others.memory_bytes + counters.memory_bytes)
-    proxied = {}
-    for name, (requests, errors) in after.requests.items():
-        requests_before, errors_before = before.requests.get(name, (0, 0))
-        if requests < requests_before or errors < errors_before:
-            # The proxy forgets a service that has no domain for a moment.
-            requests_before = errors_before = 0
-        if requests > requests_before:
-            proxied[name] = Used(requests=requests - requests_before, errors=errors - errors_before)
+    requests = {}
+    for name, totals in after.requests.items():
+        # The counters can be reset, because the proxy forgets a service that has no domain for a moment.
+        counts = totals.since(before.requests.get(name, RequestCounts()))
+        if counts.total:
+            requests[name] = counts
+    proxied = {name: Used(requests=counts.total, errors=counts.errors) for name, counts in requests.items()}
     host = Used(
         host_cpu_s,
         after.host.memory_bytes,
@@ -192,4 +191,4 @@ def _sample(before: _Reading, after: _Reading) -> Sample:
         sum(used.errors for used in proxied.values()),
     )
     disk, inodes = (after.disk_used_bytes, after.disk_size_bytes), (after.free_inodes, after.inodes)
-    return Sample(duration_s, host, *disk, containers, proxied, *inodes)
+    return Sample(duration_s, host, *disk, containers, proxied, *inodes, requests)

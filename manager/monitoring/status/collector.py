@@ -18,6 +18,7 @@ from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.monitoring.status.domain_observer import DomainObserver, RecentRequests
 from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder, Resolve
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
@@ -72,9 +73,11 @@ class StatusCollector:
         stored_images: Callable[[], frozenset[str]] = frozenset,
         missing_images: Callable[[], frozenset[str]] = frozenset,
         refused_hosts: Callable[[], Mapping[str, Sequence[RefusedHost]]] = dict,
+        recent_requests: RecentRequests = lambda _service_id: {},
     ) -> None:
         finder = FactFinder(store, queries, is_reachable, resolve, stored_images)
         self.losses = HostLosses(store, raft, clock, finder)
+        self.domains = DomainObserver(store, queries, clock, recent_requests)
         self._store = store
         self._raft = raft
         self._clock = clock
@@ -101,10 +104,12 @@ class StatusCollector:
                 self._cached.clear()
                 if self.has_leader() and self._raft.is_leader:
                     with suppress(NotLeader):
+                        await self.domains.observe()
                         await self._observer.observe()
                         await self._shared(None, None)
                 else:
                     self._observer.forget()
+                    self.domains.forget()
                     self._first_seen, self._promotions = {}, {}
         finally:
             await self._tails.stop()
@@ -189,6 +194,7 @@ class StatusCollector:
             outdated_uses=observer.outdated_uses if view is self._store.view else {},
             clock_offsets_s=self._clock_offsets_s(),
             path_reports=self.losses.facts().path_infos if no_leader is None else {},
+            availability=self.domains.availability,
         )
         # A user who is limited to stacks is not told about the load of others.
         can_rebalance = no_leader is None and view is self._store.view and await would_help(view, slices)

@@ -6,10 +6,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import command_line
 from pyswarm.common.nodes.reboots import is_rebooting, requires_reboot
 from pyswarm.common.types import EPOCH, Node, NodeAvailability, NodeState, TaskDiagnosis, Volume
-from pyswarm.common.types.domain_status import DomainState
 from pyswarm.common.types.host_loss import HostLossPlan
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import (
@@ -29,6 +27,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import nodes, volumes
 from pyswarm.manager.monitoring.status.conflicts import conflict_problems
 from pyswarm.manager.monitoring.status.damage import damage_problems, history_problems
+from pyswarm.manager.monitoring.status.domains import certificate_problems, request_problems
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.missing_images import missing_images
 from pyswarm.manager.monitoring.status.missing_volumes import missing_volumes
@@ -45,8 +44,7 @@ from pyswarm.manager.monitoring.status.unrestorable import unrestorable_problems
 from pyswarm.manager.monitoring.status.unsent import unsent_problems
 from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.monitoring.status.zones import zone_problems
-from pyswarm.manager.resources.domains.issuers import acme_server
-from pyswarm.manager.resources.domains.why import why_certificate
+from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
@@ -94,6 +92,8 @@ class Facts:
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
     path_reports: PathReports = field(default_factory=dict)
+    #: How the visitors of each service's domains fare, by its id.
+    availability: Mapping[str, Availability] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: Facts) -> SwarmStatus:
@@ -101,16 +101,20 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
     causes = _RootCauses(view, facts)
     own: list[Problem] = []
     affected: dict[str, list[str]] = {}
-    broken = 0
+    broken: set[str] = set()
     imageless = missing_images(view, facts.missing_images)
     for health in facts.services:
         if root := causes.root_of(health):
             affected.setdefault(root, []).append(health.service.spec.name)
-            broken += 1
+            broken.add(health.service.spec.name)
         elif problem := _own_problem(view, health, facts, imageless.get(health.service.id)):
             own.append(problem)
-            broken += problem.severity is Severity.ERROR
-    found = [*causes.problems, *own, *_certificate_problems(view, facts.now)]
+            if problem.severity is Severity.ERROR:
+                broken.add(health.service.spec.name)
+    found = [*causes.problems, *own, *certificate_problems(view, facts.now)]
+    for problem in request_problems(view, facts.availability):
+        found.append(problem)
+        broken.update(problem.affected)
     # Draining a node is no problem until a service waits for it.
     if nodes.INACTIVE_PROBLEM_ID in affected:
         found.append(nodes.inactive_problem(view, causes.awaited.values()))
@@ -131,7 +135,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         healthy=all(each.severity is not Severity.ERROR for each in problems),
         stale=facts.no_leader is not None,
         time=facts.now,
-        summary=_summary(view, facts, broken),
+        summary=_summary(view, facts, len(broken)),
         problems=tuple(problems[:MAX_PROBLEMS]),
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
         unprotected=unprotected(view, {each.id for each in problems}),
@@ -311,38 +315,6 @@ class _RootCauses:
                 seen.add(needed.service.id)
                 waiting.append(needed)
         return ""
-
-
-def _certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """One problem for each name whose certificate is missing or was not renewed."""
-    if view.cluster is None:
-        return
-    users: dict[str, set[str]] = {}
-    for service in view.services.values():
-        for domain in service.endpoint.domains:
-            users.setdefault(domain.name, set()).add(service.spec.name)
-    nodes = tuple(view.nodes.values())
-    for name, services in users.items():
-        record = view.domain_certificates.get(name)
-        found = why_certificate(record, acme_server(view.cluster.spec.pyswarm.https, name), nodes, now)
-        if record is None or found is None or found.state is DomainState.PENDING:
-            continue
-        is_failed = found.state is DomainState.FAILED
-        remedy = sentence(found.hint or "remove the cause")
-        failure = record.failure if found.due is not None else None
-        yield Problem(
-            id=f"domain/{name}",
-            severity=Severity.ERROR if is_failed else Severity.WARNING,
-            kind="domain",
-            name=name,
-            title=f"Domain {name} {'has no valid certificate' if is_failed else 'needs a new certificate'}",
-            since=failure.at if failure is not None else None,
-            cause=sentence(found.text),
-            detail=found.detail,
-            remedy=remedy if failure is None else f"{remedy} Then try again.",
-            commands=() if failure is None else (command_line("pyswarm domain renew", name),),
-            affected=tuple(sorted(services)) if is_failed else (),
-        )
 
 
 def firewall_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem]:

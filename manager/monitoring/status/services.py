@@ -77,7 +77,9 @@ def service_problem(
         acute = [each for each in health.troubles if not is_recovering(each, repaired_at, now)]
         trouble = (acute or health.troubles)[0]
         severity = Severity.ERROR if acute and trouble.symptom < Symptom.SLOW else Severity.WARNING
-        if rollback.is_halted(service):
+        # Visitors do not care why a start takes so long.
+        is_site_down = bool(service.endpoint.domains) and not health.counts.running_tasks
+        if rollback.is_halted(service) or is_site_down:
             severity = Severity.ERROR
         told = _with_context(health, trouble.task, _explain(view, service, trouble, placement, now))
         if not acute:
@@ -143,6 +145,16 @@ def _explain(
             f"{node_name(node) if node else 'its host'}."
         )
         return Explanation("has a paused task", f"Task {task.name} gets no new connections.", remedy)
+    if trouble.symptom is Symptom.NO_IMAGE:
+        node = view.nodes.get(task.node_id)
+        host = node_name(node) if node else "its host"
+        return Explanation(
+            "has no running task, and waits for its image",
+            f"Task {task.name} is still preparing on {host}, which needs the image {service.spec.image}.",
+            f"A large image takes time. Otherwise check whether {host} reaches the image's registry or host.",
+            (why,),
+            task.status.message.partition("; ")[2],
+        )
     if trouble.symptom is Symptom.OVERDUE:
         name = service.spec.name
         return Explanation(

@@ -1,12 +1,13 @@
 """Decides which slots of a service are in trouble, as opposed to on their way to running. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
 from enum import IntEnum
 from itertools import takewhile
 from typing import NamedTuple
 
 from pyswarm.common.docker.image_volumes import without_volumes
+from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
@@ -17,8 +18,9 @@ from pyswarm.manager.tasks.orchestrator.schedule import next_run_of
 
 #: A task may lack a node for a moment, for example until a node has reported that another task has ended.
 PLACEMENT_GRACE = timedelta(seconds=5)
-#: How long a task may take to get its image, wait for other services, and become healthy.
-START_GRACE = timedelta(minutes=5)
+#: How long a service may wait for its image while none of its tasks runs. A first deployment takes nothing away
+#: from visitors, and usually has to pull the image.
+IMAGE_GRACE, FIRST_IMAGE_GRACE = timedelta(seconds=10), timedelta(minutes=1)
 #: After repeated failures, a task has recovered once it has run for twice as long as the last one, within these.
 MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
 #: A task's end is reported within this time.
@@ -33,8 +35,10 @@ class Symptom(IntEnum):
     FAILING = 1
     UNPLACED = 2
     PAUSED = 3
-    SLOW = 4
-    OVERDUE = 5
+    #: No task of the service runs, and this one waits for its image.
+    NO_IMAGE = 4
+    SLOW = 5
+    OVERDUE = 6
 
 
 class SlotTrouble(NamedTuple):
@@ -58,7 +62,8 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
         not task.is_wanted and task.status.state is TaskState.RUNNING and not is_gone(view, task.node_id)
         for task in tasks
     )
-    found = (_trouble(view, service, task, now) for task in suspects)
+    image_grace = _image_grace(service, tasks)
+    found = (_trouble(view, service, task, image_grace, now) for task in suspects)
     return sorted(
         (each for each in found if each is not None and not (is_stopping and each.symptom is Symptom.UNPLACED)),
         key=lambda each: (each.symptom, each.since, each.task.id),
@@ -114,7 +119,25 @@ def _is_suspect(task: Task, now: datetime) -> bool:
     return task.restarts > 1 and now - (task.status.running_since or now) < MAX_RECOVERY
 
 
-def _trouble(view: View, service: Service, task: Task, now: datetime) -> SlotTrouble | None:
+def _image_grace(service: Service, tasks: Collection[Task]) -> timedelta | None:
+    """Returns how long the service's tasks may wait for their image. Returns None if they take nothing away by
+    waiting, because another task runs or the service is a job."""
+    if service.spec.mode.is_job or any(task.is_serving for task in tasks):
+        return None
+    has_run = any(task.status.running_since is not None for task in tasks)
+    return IMAGE_GRACE if has_run else FIRST_IMAGE_GRACE
+
+
+def _waits_for_image(task: Task) -> bool:
+    """Whether the task is in the step in which its node gets the image. A sidecar also waits in that step for the
+    task whose network it uses, and says so."""
+    is_preparing = task.is_wanted and task.status.state is TaskState.PREPARING
+    return is_preparing and not task.status.message.startswith("waiting for")
+
+
+def _trouble(
+    view: View, service: Service, task: Task, image_grace: timedelta | None, now: datetime
+) -> SlotTrouble | None:
     status = task.status
     if task.node_id and not task.slot and is_gone(view, task.node_id):
         return None  # a global service has no task on such a node
@@ -128,6 +151,10 @@ def _trouble(view: View, service: Service, task: Task, now: datetime) -> SlotTro
     failures = _failures(view, service, task)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
+    # The node's clock may be behind, so the time of the task's state alone is not enough.
+    preparing_since = max(task.created_at, status.timestamp)
+    if image_grace is not None and _waits_for_image(task) and now - preparing_since > image_grace:
+        return SlotTrouble(Symptom.NO_IMAGE, task, preparing_since)
     is_starting = task.is_wanted and status.state.rank < TaskState.RUNNING.rank
     delay = timedelta(seconds=task.spec.restart_policy.effective_delay_s)
     if is_starting and not task.is_successor and now - task.created_at > START_GRACE + delay:

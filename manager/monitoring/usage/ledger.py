@@ -8,6 +8,7 @@ from pyswarm.common.types.usage import (
     STEP_S,
     STEPS,
     NodeUsage,
+    RequestCounts,
     Sample,
     ServiceUsage,
     Usage,
@@ -15,6 +16,7 @@ from pyswarm.common.types.usage import (
     Used,
 )
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.resources.domains.availability import WINDOW_STEPS
 
 #: A node's latest sample counts as current for this many steps, so that one late response leaves no gap.
 _CURRENT_STEPS = 2
@@ -61,6 +63,8 @@ class Ledger:
         self._complete_step = first_step - 1
         self._services: dict[str, _Series] = {}
         self._nodes: dict[str, _Series] = {}
+        #: The requests of the last minutes, by the id of their service and by step.
+        self._requests: dict[str, dict[int, RequestCounts]] = {}
         #: By node: its latest step and sample.
         self._latest: dict[str, tuple[int, Sample]] = {}
         self.current = Usage(services={}, nodes={})
@@ -78,6 +82,14 @@ class Ledger:
             self._add(self._nodes, node_id, step, sample.host, sample.duration_s)
             for service_id, used in _by_service(view, sample):
                 self._add(self._services, service_id, step, used, sample.duration_s)
+            if step > now_step - WINDOW_STEPS:
+                self._add_requests(view, step, sample)
+
+    def _add_requests(self, view: View, step: int, sample: Sample) -> None:
+        for name, counts in sample.requests.items():
+            if (service := view.services.by_name(name)) is not None:
+                by_step = self._requests.setdefault(service.id, {})
+                by_step[step] = by_step.get(step, RequestCounts()) + counts
 
     def _add(self, table: dict[str, _Series], key: str, step: int, used: Used, duration_s: float) -> None:
         series = table.get(key) or table.setdefault(key, _Series())
@@ -91,11 +103,25 @@ class Ledger:
         self._services = {key: series for key, series in self._services.items() if key in view.services}
         self._nodes = {key: series for key, series in self._nodes.items() if key in view.nodes}
         self._latest = {key: latest for key, latest in self._latest.items() if key in view.nodes}
+        self._forget_old_requests(view, step)
         recent = {key: sample for key, (at, sample) in self._latest.items() if at > step - _CURRENT_STEPS}
         self.current = Usage(
             services=_service_usage(view, recent.values()),
             nodes={key: _node_usage(sample) for key, sample in recent.items()},
         )
+
+    def _forget_old_requests(self, view: View, now_step: int) -> None:
+        for service_id, by_step in list(self._requests.items()):
+            for step in [step for step in by_step if step <= now_step - WINDOW_STEPS]:
+                del by_step[step]
+            if not by_step or service_id not in view.services:
+                del self._requests[service_id]
+
+    def recent_requests(self, service_id: str) -> dict[int, RequestCounts]:
+        """Returns a service's requests of the last five minutes through all proxies, by step. A step for which
+        some nodes are still being asked is left out."""
+        by_step = self._requests.get(service_id, {})
+        return {step: counts for step, counts in by_step.items() if step <= self._complete_step}
 
     def service_cpu_s(self, service_id: str) -> float | None:
         """A service's processor time; None if no node has reported any of its containers."""

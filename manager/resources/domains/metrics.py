@@ -1,7 +1,7 @@
 """Metrics of domains and their certificates, computed whenever Prometheus asks for them."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
@@ -11,32 +11,48 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_status import DomainState
 from pyswarm.manager.consensus.state import Store, View
+from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.domains.status import DomainStatuses
+from pyswarm.manager.resources.domains.tasks import is_stopped
+
+_STOPPED = "stopped"
 
 
 class DomainMetrics(Collector):
-    """Every manager reports them."""
+    """Every manager reports them, but only the leader knows the ``availability``, by the id of the service."""
 
-    def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        collectors: CollectorRegistry,
+        availability: Callable[[], Mapping[str, Availability]],
+    ) -> None:
+        self._availability = availability
         self._store = store
         self._clock = clock
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
         """Called by Prometheus."""
-        return domain_metrics(self._store.view, self._clock.now())
+        return domain_metrics(self._store.view, self._clock.now(), self._availability())
 
 
-def domain_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
+def domain_metrics(
+    view: View, now_s: float, availability: Mapping[str, Availability]
+) -> Iterable[GaugeMetricFamily]:
     """The metrics of the domains of the services in ``view``."""
-    statuses = DomainStatuses(view, timestamp(now_s))
+    statuses = DomainStatuses(view, timestamp(now_s), availability)
     found = [
         each for service in view.services.values() if service.endpoint.domains for each in statuses.of(service)
     ]
     states = GaugeMetricFamily("pyswarm_domains", "Domains by their state in 'domain ls'", labels=("state",))
-    counts = Counter(status.state for status in found)
-    for state in DomainState:
-        states.add_metric((state.value,), counts[state])
+    counts: Counter[str] = Counter()
+    for status in found:
+        # A service that was stopped on purpose must not fire an alert.
+        counts[_STOPPED if is_stopped(view, view.services.find(status.service_id)) else status.state] += 1
+    for state in (*map(str, DomainState), _STOPPED):
+        states.add_metric((state,), counts[state])
     expiry = GaugeMetricFamily(
         "pyswarm_service_certificate_expiry_timestamp_seconds",
         "End of the validity of the certificate that is served for a name",

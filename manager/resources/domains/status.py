@@ -6,35 +6,40 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.domains.labels import PROXY_LABEL, format_domain, may_run_proxy, protection_of, wildcard_of
+from pyswarm.common.domains.labels import PROXY_LABEL, may_run_proxy, protection_of, wildcard_of
 from pyswarm.common.text import abridged
 from pyswarm.common.types import ClosedPath, Domain, HttpsSettings, Node, Service, Task
 from pyswarm.common.types.domain_certificate import CertifiedKey
-from pyswarm.common.types.domain_status import DomainProblem, DomainState, DomainStatus, IssuerKind, Listener
+from pyswarm.common.types.domain_status import DomainProblem, DomainState, DomainStatus, IssuerKind
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
+from pyswarm.manager.resources.domains.tasks import is_stopped, serving_tasks
 from pyswarm.manager.resources.domains.why import why_certificate
 
 _SEVERITY = {state: rank for rank, state in enumerate(DomainState)}
 #: How many different errors of proxies are repeated for each domain.
 _MAX_PROXY_ERRORS = 3
 _NONE: Mapping[str, DomainProblem] = MappingProxyType({})
+_UNJUDGED: Mapping[str, Availability] = MappingProxyType({})
 
 
 class DomainStatuses:
-    """Judges domains at one moment. What all of them share is worked out once."""
+    """Judges domains at one moment. What all of them share is worked out once. ``availability`` is the
+    leader's judgement of the requests, by the id of the service."""
 
-    def __init__(self, view: View, now: datetime) -> None:
+    def __init__(self, view: View, now: datetime, availability: Mapping[str, Availability] = _UNJUDGED) -> None:
+        self._availability = availability
         self._view = view
         self._now = now
         self._settings = view.cluster.spec.pyswarm.https if view.cluster is not None else HttpsSettings()
         self._nodes = tuple(view.nodes.values())
-        self._proxy_problems = tuple(_why_proxies(self._nodes))
+        self._proxy_problems = tuple(why_proxies(self._nodes))
         self._protected_names = names_with_protected_path(view)
 
     def of(self, service: Service, found: Mapping[str, DomainProblem] = _NONE) -> Iterator[DomainStatus]:
@@ -43,11 +48,14 @@ class DomainStatuses:
         endpoint, serving = service.endpoint, serving_tasks(self._view, service)
         of_proxies = [*self._proxy_problems, *_why_releases(service, self._nodes, self._protected_names)]
         of_requests = list(self._why_requests(service, serving))
+        availability = self._availability.get(service.id, Availability())
         for domain in endpoint.domains:
             is_redirect = domain.name in endpoint.domain_options.redirects
             tasks, shared = ([], of_proxies) if is_redirect else (serving, [*of_proxies, *of_requests])
             if str(domain) in found:
                 shared = [found[str(domain)], *shared]
+            elif not is_redirect and (finding := availability.finding_for(domain)):
+                shared = [*shared, finding.problem]
             yield replace(
                 self._status(domain, service.spec.name, shared),
                 service_id=service.id,
@@ -89,7 +97,9 @@ class DomainStatuses:
         )
 
     def _why_requests(self, service: Service, tasks: Sequence[Task]) -> Iterator[DomainProblem]:
-        if not tasks:
+        if not tasks and is_stopped(self._view, service):
+            yield DomainProblem(DomainState.UNAVAILABLE, "the service is stopped: clients get 503")
+        elif not tasks:
             hint = "'pyswarm service ps' shows its tasks"
             yield DomainProblem(DomainState.UNAVAILABLE, "no task is healthy: clients get 503", hint=hint)
         options = service.endpoint.domain_options
@@ -104,38 +114,12 @@ class DomainStatuses:
             )
 
 
-def serving_tasks(view: View, service: Service) -> list[Task]:
-    """The tasks to which proxies send requests."""
-    return [task for task in view.tasks.by_service(service.id) if task.is_serving and task.http_port]
-
-
-def why_port(task: Task, domain: Domain, listeners: Sequence[Listener]) -> DomainProblem | None:
-    """Why a task whose container has these listeners takes no requests for the domain; None if it does."""
-    port = task.port_of(domain)
-    reachable = sorted({each.port for each in listeners if not each.is_loopback})
-    if port in reachable:
-        return None
-    text = f"requests go to port {port}, on which task {task.name} does not listen"
-    if any(each.port == port for each in listeners):
-        text = f"task {task.name} listens on port {port} of its loopback address only"
-        hint = "have it listen on 0.0.0.0"
-    elif reachable:
-        if str(domain) in task.domain_target.ports:
-            new_port = option("--domain-add", format_domain(domain, reachable[0]))
-        else:
-            new_port = option("--domain-port", str(reachable[0]))
-        update = quoted_command("pyswarm service update", new_port, task.service_name)
-        hint = f"it listens on {abridged([str(number) for number in reachable])}: {update}"
-    else:
-        hint = "it listens on no port that the proxy can reach; see 'pyswarm service logs'"
-    return DomainProblem(DomainState.UNAVAILABLE, text, hint=hint)
-
-
 def _proxy_hosts(nodes: Sequence[Node]) -> list[Node]:
     return [node for node in nodes if may_run_proxy(node) and not node.status.is_away]
 
 
-def _why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
+def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
+    """Yields why hosts do not run the proxy. The state is ``UNAVAILABLE`` if no host runs it."""
     hosts = _proxy_hosts(nodes)
     if not hosts:
         hint = f"remove the label {PROXY_LABEL} from a node that is up"

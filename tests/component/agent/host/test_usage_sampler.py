@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from support.usage import MIB, SampledHost
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.types.usage import STEP_S, Sample, SampleQuery, Used
+from pyswarm.common.types.usage import STEP_S, RequestCounts, Sample, SampleQuery, Used
 
 
 async def step(host: SampledHost, clock: VirtualClock) -> Sample | None:
@@ -23,18 +23,19 @@ async def test_new_containers_and_reset_counters_make_no_spikes(tmp_path: Path) 
     clock = VirtualClock()
     host = SampledHost(tmp_path, clock)
     host.set_container("old", "web", 1000)
-    host.requests["web"] = (500, 50)
+    host.requests["web"] = RequestCounts(500, 50)
     assert await step(host, clock) is None
 
     host.set_host(10)
     host.set_container("old", "web", 1001)
     host.set_container("new", "web", 2)
     host.set_container("found-late", "db", 3000)
-    host.requests["web"] = (7, 1)
+    host.requests["web"] = RequestCounts(7, 1, connected=6, unconnected=1)
     sample = await step(host, clock)
     assert sample is not None
     assert sample.containers == {"web": Used(3, 2 * MIB), "db": Used(0, MIB)}
     assert sample.proxied == {"web": Used(requests=7, errors=1)}
+    assert sample.requests == {"web": RequestCounts(7, 1, connected=6, unconnected=1)}
 
 
 async def test_the_fullest_disk_counts_without_the_reserve_for_root(

@@ -10,8 +10,9 @@ from support.fake_engine import FakeEngine
 from support.virtual_clock import VirtualClock
 from support.worker_bench import NODE, S, bench
 
-from pyswarm.agent.tasks.port_readiness import LISTEN_TIMEOUT_S, OPTIONAL_TIMEOUT_S, AwaitedPorts, PortReadiness
+from pyswarm.agent.tasks.port_readiness import OPTIONAL_TIMEOUT_S, AwaitedPorts, PortReadiness
 from pyswarm.common.docker.labels import EXPOSE_LABEL, PROJECT_LABEL
+from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S
 from pyswarm.common.types import DomainTarget
 
 

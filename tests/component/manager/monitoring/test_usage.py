@@ -29,7 +29,7 @@ from pyswarm.common.types.service import (
     ServiceMode,
     UpdateStatus,
 )
-from pyswarm.common.types.usage import STEP_S, STEPS, Sample, SamplePage, Used
+from pyswarm.common.types.usage import STEP_S, STEPS, RequestCounts, Sample, SamplePage, Used
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
 from pyswarm.manager.monitoring.usage.metrics import UsageMetrics
 
@@ -60,7 +60,7 @@ class World:
         for host in self.hosts:
             host.set_host(self._steps * STEP_S)
             host.set_container("a", "shop-id", self._steps * STEP_S / 2)
-            host.requests["shop"] = (self._steps * 30, self._steps * 3)
+            host.requests["shop"] = RequestCounts(self._steps * 30, self._steps * 3)
             await host.sampler.sample()
 
 

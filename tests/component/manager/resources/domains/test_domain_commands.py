@@ -100,7 +100,7 @@ async def test_domains_are_listed_with_their_state_and_explained(api: UserApi) -
     ]
 
     collectors = CollectorRegistry()
-    DomainMetrics(api.cluster.store, SystemClock(), collectors)
+    DomainMetrics(api.cluster.store, SystemClock(), collectors, dict)
     assert [collectors.get_sample_value("pyswarm_domains", {"state": s}) for s in ("failed", "pending")] == [2, 0]
     labels = {"service": "blog", "domain": "blog.test", "issuer": "swarm"}
     expiry = collectors.get_sample_value("pyswarm_service_certificate_expiry_timestamp_seconds", labels)

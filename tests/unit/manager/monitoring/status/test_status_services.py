@@ -17,7 +17,7 @@ from support.status_world import (
     unplaced,
 )
 
-from pyswarm.common.types import TaskState, TaskStatus, UpdateStatus
+from pyswarm.common.types import Domain, Endpoint, TaskState, TaskStatus, UpdateStatus
 from pyswarm.common.types.service import GlobalService, ServiceMode
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
@@ -75,12 +75,36 @@ def test_the_failures_of_an_earlier_spec_do_not_count() -> None:
 
 
 def test_a_task_gets_time_to_be_placed_and_to_start() -> None:
-    preparing = TaskStatus(state=TaskState.PREPARING)
+    starting = TaskStatus(state=TaskState.STARTING)
     assert not status_of(WEB, unplaced(WEB, age_s=4)).problems
-    assert not status_of(WEB, task(WEB, preparing, age_s=290)).problems
+    assert not status_of(WEB, task(WEB, starting, age_s=290)).problems
     assert not status_of(WEB, unplaced(WEB, age_s=6)).healthy
-    slow = status_of(WEB, task(WEB, preparing, age_s=310))
+    slow = status_of(WEB, task(WEB, starting, age_s=310))
     assert (slow.healthy, [*titles(slow)]) == (True, ["Service web is slow to start"])
+
+
+def test_a_site_that_has_no_task_after_the_time_for_a_start_is_an_error() -> None:
+    site = replace(WEB, endpoint=Endpoint(domains=(Domain("shop.test"),)))
+    starting = TaskStatus(state=TaskState.STARTING)
+    assert status_of(site, task(site, starting, age_s=290)).healthy
+    assert not status_of(site, task(site, starting, age_s=310)).healthy
+
+
+def test_a_service_that_waits_for_its_image_without_a_running_task_is_not_healthy() -> None:
+    preparing = TaskStatus(state=TaskState.PREPARING, message="preparing; the image waits to come from the swarm")
+    assert not status_of(WEB, task(WEB, preparing, age_s=59)).problems
+    first = status_of(WEB, task(WEB, preparing, age_s=61))
+    assert (first.healthy, [*titles(first)]) == (
+        False,
+        ["Service web has no running task, and waits for its image"],
+    )
+    assert first.problems[0].detail == "the image waits to come from the swarm"
+
+    assert not status_of(WEB, running(WEB), task(WEB, preparing, age_s=290)).problems
+    ended = TaskStatus(state=TaskState.SHUTDOWN, running_since=ago(3600))
+    earlier = task(WEB, ended, desired_state=TaskState.SHUTDOWN)
+    assert status_of(WEB, earlier, task(WEB, preparing, age_s=9)).healthy
+    assert not status_of(WEB, earlier, task(WEB, preparing, age_s=11)).healthy
 
 
 def test_a_global_service_without_a_node_is_told_its_constraint() -> None:

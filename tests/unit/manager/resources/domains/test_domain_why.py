@@ -17,7 +17,7 @@ from pyswarm.common.types.domain_certificate import (
 from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
 from pyswarm.manager.resources.domains.backoff import UNTRUSTED_SERVER
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer
-from pyswarm.manager.resources.domains.status import why_port
+from pyswarm.manager.resources.domains.tasks import reachable_ports, why_port
 from pyswarm.manager.resources.domains.why import why_certificate
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
@@ -118,7 +118,6 @@ def test_the_end_of_an_own_certificate_is_announced() -> None:
 @pytest.mark.parametrize(
     ("listeners", "hint"),
     [
-        ([Listener(80, False), Listener(80, True)], None),
         (
             [Listener(8000, False), Listener(41_234, True)],
             "it listens on 8000: 'pyswarm service update --domain-port",
@@ -127,9 +126,10 @@ def test_the_end_of_an_own_certificate_is_announced() -> None:
         ([Listener(41_234, True)], "it listens on no port"),
     ],
 )
-def test_a_wrong_port_is_explained(listeners: list[Listener], hint: str | None) -> None:
+def test_a_wrong_port_is_explained(listeners: list[Listener], hint: str) -> None:
+    assert 80 not in reachable_ports(listeners)
     found = why_port(Task(id="t", service_name="shop", slot=1, domain_port=80), Domain("shop.test"), listeners)
-    assert found is None if hint is None else found is not None and found.hint.startswith(hint)
+    assert found.hint.startswith(hint)
 
 
 @pytest.mark.parametrize("address", ["203.0.113.1", "2001:db8::1"])

@@ -1,0 +1,108 @@
+"""Asks nodes on which ports the tasks behind domains listen, and keeps the judgement of each service's domains."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime
+
+from pyswarm.common.errors import PyswarmError
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.types import EPOCH, Service, Task, timestamp
+from pyswarm.common.types.usage import RequestCounts
+from pyswarm.manager.consensus.state import Store
+from pyswarm.manager.consensus.state.loop import Slices
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.domains.availability import Availability, TaskPorts, judge
+from pyswarm.manager.resources.domains.tasks import routed_domains, serving_tasks
+from pyswarm.proto.queries import CONTAINER_LISTENERS
+
+#: Returns the recent requests of the service with an id, by step.
+RecentRequests = Callable[[str], Mapping[int, RequestCounts]]
+
+#: How many services are asked about in turn in one round. As many again are asked about because a port was closed.
+SERVICES_PER_ROUND = 50
+#: One task that listens is enough, so further tasks of a service are asked about only while none does.
+_TASKS_PER_ROUND = 5
+_PARALLEL_QUERIES = 8
+_TIMEOUT_S = 2.0
+
+
+class DomainObserver:
+    """Keeps the results of the last round. ``observe`` runs on the leader only."""
+
+    def __init__(self, store: Store, queries: QueryBroker, clock: Clock, requests: RecentRequests) -> None:
+        self._store = store
+        self._queries = queries
+        self._clock = clock
+        self._requests = requests
+        #: By the id of the service.
+        self.availability: dict[str, Availability] = {}
+        self._asked_at: dict[str, datetime] = {}
+        #: By the id of the task.
+        self._ports: dict[str, TaskPorts] = {}
+
+    def forget(self) -> None:
+        """Drops the results, which a manager that does not lead cannot keep current."""
+        self.availability, self._asked_at, self._ports = {}, {}, {}
+
+    async def observe(self) -> None:
+        """Asks the nodes, and judges all services with domains again."""
+        due = iter(self._due_services())
+        async with asyncio.TaskGroup() as group:
+            for _ in range(_PARALLEL_QUERIES):
+                group.create_task(self._ask_about_services(due), name="status.listeners")
+
+        view, now, slices = self._store.view, timestamp(self._clock.now()), Slices(self._clock)
+        judged = {}
+        for service in self._services():
+            earlier = self.availability.get(service.id, Availability())
+            requests = self._requests(service.id)
+            judged[service.id] = judge(view, service, earlier, ports=self._ports, requests=requests, now=now)
+            await slices.pause()
+        self.availability = judged
+        self._asked_at = {key: at for key, at in self._asked_at.items() if key in judged}
+        self._ports = {key: ports for key, ports in self._ports.items() if key in view.tasks}
+
+    def _services(self) -> list[Service]:
+        return [service for service in self._store.view.services.values() if service.endpoint.domains]
+
+    def _due_services(self) -> list[Service]:
+        suspects, others = [], []
+        for service in sorted(self._services(), key=lambda service: self._asked_at.get(service.id, EPOCH)):
+            if self.availability.get(service.id, Availability()).closed_ports:
+                suspects.append(service)
+            else:
+                others.append(service)
+        return suspects[:SERVICES_PER_ROUND] + others[:SERVICES_PER_ROUND]
+
+    async def _ask_about_services(self, services: Iterator[Service]) -> None:
+        for service in services:
+            self._asked_at[service.id] = timestamp(self._clock.now())
+            unserved = routed_domains(service)
+            tasks = sorted(serving_tasks(self._store.view, service), key=self._order_of_asking)
+            for task in tasks[:_TASKS_PER_ROUND]:
+                ports = self._ports[task.id] = await self._ask_about_task(task)
+                unserved = [domain for domain in unserved if task.port_of(domain) not in ports.open_ports]
+                if not unserved:
+                    break
+
+    def _order_of_asking(self, task: Task) -> tuple[bool, datetime]:
+        """A task that has listened comes first, as the judgement relies on it. The others take turns."""
+        known = self._ports.get(task.id)
+        if known is None:
+            return True, EPOCH
+        return task.http_port not in known.open_ports, known.asked_at
+
+    async def _ask_about_task(self, task: Task) -> TaskPorts:
+        known, container = self._ports.get(task.id), task.status.container_status
+        ever_open = known.ever_open | known.open_ports if known is not None else frozenset()
+        listeners = None
+        if container is not None:
+            try:
+                listeners = await self._queries.ask(
+                    task.node_id, CONTAINER_LISTENERS, container.container_id, at_most_s=_TIMEOUT_S
+                )
+            except PyswarmError:
+                listeners = None  # a node that does not answer has a problem of its own
+        # Only the ports of domains are remembered, as a task may open any number of others.
+        wanted = {task.http_port, *task.domain_target.ports.values()}
+        return TaskPorts(timestamp(self._clock.now()), listeners, ever_open & wanted)

@@ -1,0 +1,139 @@
+"""The problems of domains: a certificate that is missing, and requests that fail. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+
+from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Domain, Service
+from pyswarm.common.types.domain_status import DomainProblem, DomainState
+from pyswarm.common.types.status import Problem, Severity
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
+from pyswarm.manager.resources.domains.availability import Availability, Fault, Finding
+from pyswarm.manager.resources.domains.issuers import acme_server
+from pyswarm.manager.resources.domains.passwords import why_passwords
+from pyswarm.manager.resources.domains.status import why_proxies
+from pyswarm.manager.resources.domains.tasks import is_stopped, routed_domains
+from pyswarm.manager.resources.domains.why import why_certificate
+
+
+def request_problems(view: View, availability: Mapping[str, Availability]) -> Iterator[Problem]:
+    """Yields the problems for which visitors get no answer, or an error. ``availability`` is by the id of the
+    service. A service has one problem at most, however many domains it has."""
+    services = [
+        service for service in view.services.values() if service.endpoint.domains and not is_stopped(view, service)
+    ]
+    if not services:
+        return
+    of_proxies = next(why_proxies(list(view.nodes.values())), None)
+    if of_proxies is not None and of_proxies.state is DomainState.UNAVAILABLE:
+        yield _no_proxy(services, of_proxies)
+    for service in services:
+        if problem := _of_service(view, service, availability.get(service.id, Availability())):
+            yield problem
+
+
+def _no_proxy(services: Sequence[Service], why: DomainProblem) -> Problem:
+    first_name = min(service.endpoint.domains[0].name for service in services)
+    return Problem(
+        id="domain/all/proxy",
+        severity=Severity.ERROR,
+        kind="domain",
+        name=first_name,
+        title="No host serves the domains",
+        cause=sentence(why.text),
+        detail=why.detail,
+        remedy=sentence(why.hint or "run 'pyswarm doctor' on a host, which says why its proxy does not run"),
+        affected=tuple(sorted(service.spec.name for service in services)),
+    )
+
+
+def _of_service(view: View, service: Service, availability: Availability) -> Problem | None:
+    domains, secret_id = routed_domains(service), service.endpoint.domain_options.auth
+    if secret_id and (why := why_passwords(view, secret_id)):
+        return _problem(service, domains, why, None, sentence(why.hint), ())
+    findings = {domain: finding for domain in domains if (finding := availability.finding_for(domain))}
+    if not findings:
+        return None
+    worst = min(findings.values(), key=lambda finding: finding.problem.state is not DomainState.UNAVAILABLE)
+    alike = [domain for domain, finding in findings.items() if finding.problem.state is worst.problem.state]
+    return _problem(service, alike, worst.problem, worst.since, *_remedy(service, worst))
+
+
+def _remedy(service: Service, finding: Finding) -> tuple[str, tuple[str, ...]]:
+    """Returns what to do, and the commands for it."""
+    logs = command_line("pyswarm service logs", option("--tail", "50"), service.spec.name)
+    if finding.fault is Fault.NOT_LISTENING:
+        restart = command_line("pyswarm service update", option("--force"), service.spec.name)
+        return "Read its log, and restart it. With a health check, the swarm restarts it by itself.", (
+            logs,
+            restart,
+        )
+    if finding.fault is Fault.SERVER_ERRORS:
+        label = f"{DOMAIN_ERRORS_LABEL}=ignore"
+        return f"Read its log. If the errors are intended, give the service the label {label}.", (logs,)
+    return sentence(finding.problem.hint), ()
+
+
+def _problem(
+    service: Service,
+    domains: Sequence[Domain],
+    why: DomainProblem,
+    since: datetime | None,
+    remedy: str,
+    commands: tuple[str, ...],
+) -> Problem:
+    is_error = why.state is DomainState.UNAVAILABLE
+    names = abridged([str(domain) for domain in domains], MAX_NAMED)
+    if len(domains) == 1:
+        title = f"Domain {names} {'is unavailable' if is_error else 'answers most requests with an error'}"
+    else:
+        title = f"Domains {names} {'are unavailable' if is_error else 'answer most requests with an error'}"
+    return Problem(
+        # Warning and error share the id, so that one outage is announced as one problem.
+        id=f"domain/{service.id}/requests",
+        severity=Severity.ERROR if is_error else Severity.WARNING,
+        kind="domain",
+        name=domains[0].name,
+        title=title,
+        since=since,
+        cause=sentence(why.text),
+        detail=why.detail,
+        remedy=remedy,
+        commands=commands,
+        affected=(service.spec.name,) if is_error else (),
+    )
+
+
+def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
+    """Yields one problem for each name whose certificate is missing or was not renewed."""
+    if view.cluster is None:
+        return
+    users: dict[str, set[str]] = {}
+    for service in view.services.values():
+        for domain in service.endpoint.domains:
+            users.setdefault(domain.name, set()).add(service.spec.name)
+    nodes = tuple(view.nodes.values())
+    for name, services in users.items():
+        record = view.domain_certificates.get(name)
+        found = why_certificate(record, acme_server(view.cluster.spec.pyswarm.https, name), nodes, now)
+        if record is None or found is None or found.state is DomainState.PENDING:
+            continue
+        is_failed = found.state is DomainState.FAILED
+        remedy = sentence(found.hint or "remove the cause")
+        failure = record.failure if found.due is not None else None
+        yield Problem(
+            id=f"domain/{name}",
+            severity=Severity.ERROR if is_failed else Severity.WARNING,
+            kind="domain",
+            name=name,
+            title=f"Domain {name} {'has no valid certificate' if is_failed else 'needs a new certificate'}",
+            since=failure.at if failure is not None else None,
+            cause=sentence(found.text),
+            detail=found.detail,
+            remedy=remedy if failure is None else f"{remedy} Then try again.",
+            commands=() if failure is None else (command_line("pyswarm domain renew", name),),
+            affected=tuple(sorted(services)) if is_failed else (),
+        )

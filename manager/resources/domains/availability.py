@@ -1,0 +1,244 @@
+"""Judges the domains of a service as their visitors do. Pure.
+
+The facts are the ports on which the tasks listen, and how the proxies' requests have ended. No request is sent to
+an application. The rules:
+
+- A domain is unavailable if, for a minute, none of the tasks that get requests listens on its port.
+- All domains of a service are unavailable if, for a minute, every attempt of the proxies to connect to a task has
+  failed. Without visitors there are no attempts, and so there is no error.
+- They have a warning if most of at least 20 requests in five minutes have ended with a 5xx status, unless a label
+  says that this is intended.
+- A service that was stopped on purpose has no problem.
+- A task that has not opened any port yet has five minutes to start.
+- A service without a running task gets no new problem here, because the status explains why its tasks do not run.
+- A failed connection counts once: those of an outage that is over, or of a start, cause no warning afterwards.
+- An outage ends when a task listens or accepts a connection, and not when its tasks are merely replaced. Failed
+  connections are forgotten after an hour without visitors.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from enum import Enum, auto
+
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.domains.labels import ignores_errors
+from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S, START_GRACE
+from pyswarm.common.types import EPOCH, Domain, Service, Task, timestamp
+from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
+from pyswarm.common.types.usage import STEP_S, RequestCounts
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.domains.tasks import (
+    is_stopped,
+    reachable_ports,
+    routed_domains,
+    serving_tasks,
+    why_port,
+)
+
+#: For how long visitors must fail before a domain is unavailable.
+OUTAGE_AFTER = timedelta(minutes=1)
+#: The warning about 5xx responses considers the requests of so many steps of usage, if there are enough requests.
+WINDOW_STEPS = 5 * 60 // STEP_S
+MIN_REQUESTS = 20
+_FORGET_FAILURES_AFTER = timedelta(hours=1)
+_STEP = timedelta(seconds=STEP_S)
+
+
+@dataclass(frozen=True)
+class TaskPorts:
+    """What a task's node said when it was last asked. ``listeners`` is None if the node did not answer."""
+
+    asked_at: datetime
+    listeners: Sequence[Listener] | None
+    #: The ports on which the task has listened at any time.
+    ever_open: frozenset[int] = frozenset()
+
+    @property
+    def open_ports(self) -> frozenset[int]:
+        """The ports on which the proxies can reach the task."""
+        return reachable_ports(self.listeners or ())
+
+
+class Fault(Enum):
+    """What visitors suffer from."""
+
+    #: The task has listened on the port before, or listens on no port at all.
+    NOT_LISTENING = auto()
+    #: The task listens on another port, or on its loopback address.
+    WRONG_PORT = auto()
+    NO_CONNECTION = auto()
+    SERVER_ERRORS = auto()
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A fault that was first seen at ``since``, and last at ``seen_at``. It is reported once it is confirmed."""
+
+    fault: Fault
+    problem: DomainProblem
+    since: datetime
+    seen_at: datetime
+    is_confirmed: bool = True
+
+
+@dataclass(frozen=True)
+class Availability:
+    """The judgement of one service, from which the next judgement continues."""
+
+    #: The domains on whose port no task listens.
+    closed_ports: Mapping[Domain, Finding] = field(default_factory=dict)
+    #: What the proxies have seen. They count by service, so this concerns all of its domains.
+    of_requests: Finding | None = None
+    #: When the service was last known to take no connections. That explains the failures until then.
+    last_down_at: datetime = EPOCH
+
+    def finding_for(self, domain: Domain) -> Finding | None:
+        """Returns what is to be reported about one of the `routed_domains`."""
+        closed = self.closed_ports.get(domain)
+        if closed is not None and closed.is_confirmed:
+            return closed
+        return self.of_requests
+
+
+def judge(
+    view: View,
+    service: Service,
+    earlier: Availability,
+    *,
+    ports: Mapping[str, TaskPorts],
+    requests: Mapping[int, RequestCounts],
+    now: datetime,
+) -> Availability:
+    """Returns the judgement that follows the ``earlier`` one. ``ports`` are by the id of the task, and
+    ``requests`` are the service's of the last ``WINDOW_STEPS``, by step."""
+    if is_stopped(view, service):
+        return Availability(last_down_at=now)
+    tasks = serving_tasks(view, service)
+    closed_ports = {}
+    for domain in routed_domains(service):
+        if finding := _closed_port(domain, tasks, ports, earlier.closed_ports.get(domain), now):
+            closed_ports[domain] = finding
+
+    was_unreachable = earlier.of_requests is not None and earlier.of_requests.fault is Fault.NO_CONNECTION
+    last_down_at = now if not tasks or closed_ports or was_unreachable else earlier.last_down_at
+    first_task_at = min((task.status.running_since or now for task in tasks), default=now)
+    # The service came up at some time between two judgements, which are less than a step apart.
+    up_since = max(last_down_at + _STEP, first_task_at)
+
+    of_requests = _no_connection(
+        service, requests, up_since, earlier.of_requests if was_unreachable else None, now
+    )
+    if of_requests is None and not ignores_errors(service.spec):
+        of_requests = _server_errors(service, requests, up_since)
+    return Availability(closed_ports, of_requests, last_down_at)
+
+
+def still_valid(availability: Availability, newest_task: Task) -> Availability:
+    """Returns what a judgement adds to a fresh look at the ports of the service's newest task. Right after a
+    deployment, failed connections may have been those of the tasks before it."""
+    finding = availability.of_requests
+    if finding is None or finding.seen_at - _STEP < (newest_task.status.running_since or EPOCH):
+        return Availability()
+    return Availability(of_requests=finding)
+
+
+def _closed_port(
+    domain: Domain, tasks: Sequence[Task], ports: Mapping[str, TaskPorts], earlier: Finding | None, now: datetime
+) -> Finding | None:
+    """Returns a finding unless a task listens on the domain's port, or nothing is known against that."""
+    if not tasks:
+        return earlier if earlier is not None and earlier.is_confirmed else None
+    answered = [task for task in tasks if task.id in ports and ports[task.id].listeners is not None]
+    newest = max(answered, key=lambda task: task.created_at, default=None)
+    if any(task.port_of(domain) in ports[task.id].open_ports for task in answered):
+        return None
+    if newest is None or len(answered) < len(tasks):
+        return earlier
+
+    seen_at = max(ports[task.id].asked_at for task in tasks)
+    since = earlier.since if earlier is not None else seen_at
+    is_starting = any(_may_be_starting(task, task.port_of(domain), ports[task.id], now) for task in tasks)
+    is_due = seen_at - since >= OUTAGE_AFTER and not is_starting
+    is_confirmed = is_due or (earlier is not None and earlier.is_confirmed)
+    fault, problem = _explain_port(newest, domain, ports[newest.id])
+    return Finding(fault, problem, since, seen_at, is_confirmed)
+
+
+def _may_be_starting(task: Task, port: int, ports: TaskPorts, now: datetime) -> bool:
+    """Whether the task may count as running only because its node has given up waiting for the port."""
+    running_since = task.status.running_since or now
+    if now - running_since >= START_GRACE or port in ports.ever_open or _listens_elsewhere(port, ports):
+        return False
+    return (running_since - task.created_at).total_seconds() >= LISTEN_TIMEOUT_S
+
+
+def _listens_elsewhere(port: int, ports: TaskPorts) -> bool:
+    """Whether a task that the proxies cannot reach on ``port`` listens on another port, or on its loopback."""
+    return any(listener.port == port or not listener.is_loopback for listener in ports.listeners or ())
+
+
+def _explain_port(task: Task, domain: Domain, ports: TaskPorts) -> tuple[Fault, DomainProblem]:
+    port = task.port_of(domain)
+    if port in ports.ever_open:
+        text = f"task {task.name} no longer listens on port {port}: clients get 503"
+        hint = f"{quoted_command('pyswarm service logs', task.service_name)} may say why"
+        return Fault.NOT_LISTENING, DomainProblem(DomainState.UNAVAILABLE, text, hint=hint)
+    fault = Fault.WRONG_PORT if _listens_elsewhere(port, ports) else Fault.NOT_LISTENING
+    return fault, why_port(task, domain, ports.listeners or ())
+
+
+def _no_connection(
+    service: Service,
+    requests: Mapping[int, RequestCounts],
+    up_since: datetime,
+    earlier: Finding | None,
+    now: datetime,
+) -> Finding | None:
+    """Returns a finding if the proxies have tried for a minute to connect, and have not succeeded since."""
+    connected_at = _last_connected_at(requests)
+    failed_at = [_end_of(step) for step, counts in requests.items() if counts.unconnected]
+    if earlier is not None and connected_at < earlier.seen_at:
+        seen_at = max([earlier.seen_at, *failed_at])
+        return replace(earlier, seen_at=seen_at) if now - seen_at < _FORGET_FAILURES_AFTER else None
+
+    failed_at = [end for end in failed_at if end > connected_at and end - _STEP >= up_since]
+    if not failed_at or max(failed_at) - min(failed_at) < OUTAGE_AFTER:
+        return None
+    problem = DomainProblem(
+        DomainState.UNAVAILABLE,
+        f"every attempt to connect to a task of {service.spec.name} fails: clients get 503",
+        hint="have it listen on 0.0.0.0; 'pyswarm network check' finds a fault between the hosts",
+    )
+    return Finding(Fault.NO_CONNECTION, problem, min(failed_at), max(failed_at))
+
+
+def _server_errors(service: Service, requests: Mapping[int, RequestCounts], up_since: datetime) -> Finding | None:
+    """Returns a finding if most requests end with a 5xx status, apart from those that an outage explains."""
+    connected_at = _last_connected_at(requests)
+    total, errors, error_times = 0, 0, []
+    for step, counts in requests.items():
+        end = _end_of(step)
+        is_in_outage = end - _STEP < up_since or end > connected_at
+        explained = counts.unconnected if is_in_outage else 0
+        total += counts.total - explained
+        errors += counts.errors - explained
+        if counts.errors > explained:
+            error_times.append(end)
+    if total < MIN_REQUESTS or 2 * errors <= total:
+        return None
+    problem = DomainProblem(
+        DomainState.WARNING,
+        f"{errors} of {total} requests in five minutes have ended with a 5xx status",
+        hint=f"{quoted_command('pyswarm service logs', service.spec.name)} may say why",
+    )
+    return Finding(Fault.SERVER_ERRORS, problem, min(error_times), max(error_times))
+
+
+def _last_connected_at(requests: Mapping[int, RequestCounts]) -> datetime:
+    return max((_end_of(step) for step, counts in requests.items() if counts.connected), default=EPOCH)
+
+
+def _end_of(step: int) -> datetime:
+    """Returns the time at which a step's sample was taken. Its requests have ended in the step before that."""
+    return timestamp(step * STEP_S)
