@@ -18,6 +18,7 @@ from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
+from pyswarm.common.command_lines import command_line, in_quotes
 from pyswarm.common.docker.foreign import foreign_container
 from pyswarm.common.docker.image import repository_of, with_tag
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
@@ -214,12 +215,13 @@ def _warning(change: TagChange, problem: str) -> str:
     image, hostname = change.image, change.host.hostname
     text = f"the tag {image.tag} on {hostname} does not mean the image that last ran, as {problem}"
     if change.image_id:
-        command = f"docker tag {_short(change.image_id)} {image.tag}"
+        command = command_line("docker tag", _short(change.image_id), image.tag)
     elif image.digest:
-        command = f"docker pull {image.digest} && docker tag {image.digest} {image.tag}"
+        pull = command_line("docker pull", image.digest)
+        command = f"{pull} && {command_line('docker tag', image.digest, image.tag)}"
     else:
         return f"{text}; build or load that image there before you return to Docker Compose"
-    return f"{text}; before you return to Docker Compose, run '{command}' there"
+    return f"{text}; before you return to Docker Compose, run {in_quotes(command)} there"
 
 
 def _short(image_id: str) -> str:

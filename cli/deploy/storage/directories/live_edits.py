@@ -25,7 +25,7 @@ from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, uplo
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import in_quotes, option, quoted_command
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import BaselineInfo
@@ -76,7 +76,7 @@ def plan_live_edits(
         names = requested_names.get(copy.portable, [])
         if copy.is_new:
             if names:
-                raise CliError(f"cannot send to {copy.ref} before it is recorded: run '{command}' first")
+                raise CliError(f"cannot send to {copy.ref} before it is recorded: run {in_quotes(command)} first")
             continue
         is_on_a_node = any(copy.is_on(hostname) for hostname in hostnames)
         if copy.is_on(copy.hostname) or (is_on_a_node and not copy.record) or not has_files(copy):

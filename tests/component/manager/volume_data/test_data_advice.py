@@ -110,7 +110,7 @@ def test_a_name_for_the_volume_of_an_image_needs_its_data(user: User) -> None:
 def test_data_from_before_the_cache_label_returns_only_on_request(user: User) -> None:
     user.up()
     user.write(1)
-    assert "to delete it, run 'pyswarm compose down db' and 'pyswarm volume rm " in user.up(CACHE)
+    assert re.search(r"to delete it, run 'pyswarm -H \S+ compose down db' and 'pyswarm volume rm ", user.up(CACHE))
     down, adoption, *_ = suggested(user.up(is_ok=False))
     user.run(down)
     assert suggested(user.up(is_ok=False))[0] == adoption
