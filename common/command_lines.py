@@ -19,6 +19,8 @@ from dataclasses import dataclass
 
 #: The characters that a shell interprets between double quotes.
 _SPECIAL_IN_DOUBLE_QUOTES = re.compile(r'["$`\\!]')
+#: Finds a result of ``in_quotes`` in a message.
+QUOTED_COMMAND = re.compile(r"""(['"`])(?:pyswarm|docker) .*?\1|\u201c(?:pyswarm|docker) .*?\u201d""")
 
 
 @dataclass(frozen=True)

@@ -19,12 +19,14 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon, ReportedError
 from pyswarm.cli.shared.output import emit, emit_lines, template_of
 from pyswarm.cli.shared.units import ago, parse_time
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, option
 from pyswarm.common.text import abridged, escaped
 
 WIDTH = 80
 _PATH = "/pyswarm/status"
 _INDENT = " " * 11
+#: Stands for a space at which no line may end. Escaped text does not contain this character.
+_KEPT_SPACE = "\0"
 _MAX_NOTICES = 50
 _WATCH_INTERVAL_S = 1.0
 #: How long an old verdict can stay on the screen after the connection was cut.
@@ -172,7 +174,14 @@ def _problem_lines(problem: Any, now: datetime) -> list[str]:
 
 
 def _wrapped(label: str, text: str) -> list[str]:
-    first = label.ljust(len(_INDENT))
-    return textwrap.wrap(
-        escaped(text), WIDTH, initial_indent=first, subsequent_indent=_INDENT, break_on_hyphens=False
+    """Returns the lines of a labelled text. A command stays on one line, so that it can be pasted."""
+    text, command_count = QUOTED_COMMAND.subn(lambda match: match[0].replace(" ", _KEPT_SPACE), escaped(text))
+    lines = textwrap.wrap(
+        text,
+        WIDTH,
+        initial_indent=label.ljust(len(_INDENT)),
+        subsequent_indent=_INDENT,
+        break_on_hyphens=False,
+        break_long_words=command_count == 0,
     )
+    return [line.replace(_KEPT_SPACE, " ") for line in lines]

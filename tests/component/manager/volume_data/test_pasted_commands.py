@@ -1,6 +1,5 @@
 """On a simulated swarm: the commands that it prints work in a shell, whatever the names in them."""
 
-import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,13 +10,11 @@ from support.simulated.path_user import User
 from support.simulated.world import simulated_swarm
 from support.suggested_commands import parse
 
-from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.command_lines import QUOTED_COMMAND, command_line, option
 from pyswarm.common.types import Node, NodeDescription, NodeState, NodeStatus
 from pyswarm.common.volumes.names import on_host
 
 PATHS = ["/srv/my data", "/srv/ann's data"]
-#: A command in one of the kinds of quotes that a sentence can put around it.
-_QUOTED = re.compile(r"(['\"`])(pyswarm .*?)\1")
 
 
 @pytest.fixture
@@ -37,7 +34,8 @@ def paste(user: User, line: str, *, is_ok: bool = True) -> str:
 
 def suggestion(text: str, start: str) -> str:
     """Returns the first quoted command in a text that begins with these words."""
-    return next(match[2] for match in _QUOTED.finditer(text) if match[2].startswith(start))
+    commands = [match[0][1:-1] for match in QUOTED_COMMAND.finditer(text)]
+    return next(command for command in commands if command.startswith(start))
 
 
 def deploy(user: User, path: str) -> Host:
@@ -64,7 +62,7 @@ def test_the_remedies_in_the_status_name_a_missing_path(user: User, path: str) -
     host.containers.clear()
     user.bring_back(host)
     user.world.wait(130)
-    remedies = user.world.pyswarm("status", "--format", "{{range .Problems}}{{.Remedy}}{{end}}").output
+    remedies = user.run("status", is_ok=False)
     assert parse(suggestion(remedies, "pyswarm volume rm")).operands == [on_host(host.name, path)]
     assert parse(suggestion(remedies, "pyswarm volume restore")).operands[1] == on_host(host.name, path)
 
