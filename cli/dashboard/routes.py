@@ -29,6 +29,8 @@ PASSED_ON = (
     "GET /pyswarm/operations/{ref}",
     "GET /pyswarm/domains",
     "GET /pyswarm/domains/ca",
+    "GET /pyswarm/zones",
+    "GET /pyswarm/notify",
     "GET /pyswarm/networks/paths",
     "GET /pyswarm/projects/{name}/deployments",
     "POST /pyswarm/volumes/{name}/backup",

@@ -6,12 +6,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Response, expect
+from support.bind import SECRET, ZONE
 from support.browser import chromium, opened
 from support.cluster import Cluster
 from support.dashboard import dashboard, dashboard_of, page_on, visit
 from support.env import wait_until
 from support.laptop import Laptop, ssh_access, tls_access
+from support.zones import zone_at_bind
 
 from pyswarm.overlay.linux.netns import entered
 
@@ -36,6 +38,18 @@ services:
     deploy: {placement: {constraints: [node.hostname == h2]}}
 volumes: {data: {}}
 """
+PATH_PROJECT = """
+services:
+  web:
+    image: busybox:latest
+    pull_policy: never
+    init: true
+    command: sh -c "while date > /data/page; do sleep 1; done"
+    volumes: ["/srv/data:/data"]
+    deploy: {placement: {constraints: [node.hostname == h2]}}
+"""
+#: A deployment that runs a job backs up the project's data first.
+JOB = "  migrate: {image: 'busybox:latest', pull_policy: never, command: 'true', deploy: {mode: replicated-job}}\n"
 #: The URL of each view, and a text that it shows once it has its data.
 VIEWS = {
     "/": "of 3 ready",
@@ -128,6 +142,8 @@ def test_empty_views_say_what_to_do(page: Page) -> None:
     shows(page, "/logs", "pyswarm compose up")
     shows(page, "/volumes", "--mount-add")
     shows(page, "/domains", "--domain-add")
+    shows(page, "/domains", "No DNS zones")
+    shows(page, "/", "Nobody is told of problems")
 
 
 @pytest.mark.usefixtures("swarm")
@@ -244,6 +260,58 @@ def test_a_project_shows_its_history(swarm: Cluster, page: Page, tmp_path: Path)
     rows = page.get_by_role("table", name="History").get_by_role("row").filter(has_text="healthy")
     expect(rows).to_have_text([re.compile(r"^2.*web \(args\)"), re.compile(r"^1.*\+web")])
     pyswarm(swarm, *compose, "down", "-v")
+
+
+def test_a_path_is_written_with_its_host_and_a_deployments_backup_is_called_so(
+    swarm: Cluster, page: Page, tmp_path: Path
+) -> None:
+    (swarm.lab.srv("h2") / "data").mkdir()
+    compose = ("compose", "--project-name=wiki", f"--file={tmp_path}/compose.yaml")
+    (tmp_path / "compose.yaml").write_text(PATH_PROJECT)
+    pyswarm(swarm, *compose, "up")
+    shows(page, "/", "h2:/srv/data host path")
+
+    pyswarm(swarm, "volume", "update", "h2:/srv/data", "--backup-every=1d", "--backup-max-pause=30s")
+    wait_until(lambda: "h2:/srv/data" in pyswarm(swarm, "backup", "ls"), 120, "the path has its first backup")
+    (tmp_path / "compose.yaml").write_text(PATH_PROJECT + JOB)
+    pyswarm(swarm, *compose, "up")
+    shows(page, "/volumes?q=h2:/srv", "/srv/data")
+    backups = page.get_by_role("table", name="backups").get_by_role("row").filter(has_text="deployment")
+    expect(backups).to_contain_text(["h2:/srv/data"])
+    act(page, "Back up", "pyswarm volume backup h2:/srv/data")
+    pyswarm(swarm, *compose, "down")
+
+
+def test_zones_and_notification_targets_show_their_state_and_no_secret(
+    swarm: Cluster, page: Page, tmp_path: Path
+) -> None:
+    answers: list[str] = []
+
+    def keep_answer(response: Response) -> None:
+        if re.search("/pyswarm/(zones|notify)", response.url):
+            answers.append(response.text())
+
+    page.on("response", keep_answer)
+    with zone_at_bind(swarm, tmp_path):
+        shows(page, "/domains", ZONE)
+        zones = page.get_by_role("table", name="DNS zones")
+        expect(zones).to_contain_text(re.compile(f"{ZONE}.*up to date.*rfc2136"))
+
+    pyswarm(swarm, "notify", "add", "ops", "http://user:s3cret@127.0.0.1:1/s3cret")
+    pyswarm(swarm, "notify", "silence", "1h")
+    shows(page, "/", "silence ends in")
+    expect(page.get_by_role("table", name="notification targets")).to_contain_text(re.compile("ops.*http.*ok"))
+    pyswarm(swarm, "notify", "silence", "0")
+    pyswarm(swarm, "notify", "rm", "ops")
+    page.remove_listener("response", keep_answer)
+    assert answers
+    assert not [answer for answer in answers if "s3cret" in answer or SECRET in answer]
+
+    # A target counts as failing only after minutes, so the page is given that answer.
+    failing = {"Name": "ops", "Scheme": "http", "FailingSince": "2026-01-01T00:00:00Z", "Error": "<b>refused</b>"}
+    page.route("**/pyswarm/notify*", lambda route: route.fulfill(json={"Targets": [failing], "SilentUntil": None}))
+    page.reload()
+    expect(page.get_by_role("table", name="notification targets")).to_contain_text("<b>refused</b>")
 
 
 def test_a_failed_job_is_marked_in_the_lists(swarm: Cluster, page: Page) -> None:

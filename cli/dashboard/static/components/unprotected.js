@@ -1,11 +1,17 @@
 // The data that would be lost with its host, although nothing has failed.
 
+import { onHost } from "../lib/format.js";
 import { html } from "../lib/ui.js";
 import { Card } from "./page.js";
 import { Table } from "./table.js";
 
+function dataName({ Hostname, Name }) {
+  if (Name.startsWith("/")) return html`<strong>${onHost(Hostname, Name)}</strong> <span class="muted">host path</span>`;
+  return html`<strong>${Name}</strong> <span class="muted">volume</span>`;
+}
+
 const COLUMNS = [
-  { title: "Data", sort: (each) => each.Name, cell: ({ Kind, Name }) => html`<strong>${Name}</strong> <span class="muted">${Kind === "path" ? "host path" : Kind}</span>` },
+  { title: "Data", sort: (each) => each.Name, cell: dataName },
   { title: "Node", sort: (each) => each.Hostname, cell: (each) => each.Hostname },
   { title: "Used by", wide: true, cell: (each) => each.Services.join(", ") },
   { title: "Remedy", cell: (each) => each.Remedy },

@@ -45,6 +45,9 @@ export const taskError = (text) => text.replace(/^task: /, "");
 
 export const shortDigests = (text) => text.replace(/@sha256:(\w{12})\w*/g, "@$1");
 
+/** `HOST/NAME` for a volume, and `HOST:/PATH` for a path of a host. `on_host` in common/volumes/names.py does the same. */
+export const onHost = (host, name) => (host ? `${host}${name.startsWith("/") ? ":" : "/"}${name}` : name);
+
 /** Words as a shell reads them. */
 export const command = (...words) =>
   words.map(String).map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)).join(" ");

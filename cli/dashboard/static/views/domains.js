@@ -1,9 +1,10 @@
-// The domains of services, and their certificates.
+// The domains of services, their certificates, and their DNS zones.
 
 import { Action } from "../components/action.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge, Command } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
+import { Zones } from "../components/zones.js";
 import { post, useApi } from "../lib/api.js";
 import { capitalized, command } from "../lib/format.js";
 import { href } from "../lib/router.js";
@@ -73,5 +74,6 @@ export function Domains() {
           <p class="muted">Browsers accept certificates of the swarm's own CA once they trust its root:</p>
           <${Command} text="pyswarm domain ca > swarm-ca.crt" />`}`}
       <//>
+      <${Zones} />
     <//>`;
 }

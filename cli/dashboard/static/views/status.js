@@ -1,6 +1,7 @@
 // The first screen: what is broken, since when, why, and what to do.
 
 import { Icon } from "../components/icon.js";
+import { NotifyTargets } from "../components/notify_targets.js";
 import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Problems } from "../components/problems.js";
 import { Unprotected } from "../components/unprotected.js";
@@ -51,7 +52,8 @@ export function Status() {
         ${problems.length === 0 && !error && html`<${NoProblems} hasServices=${Services.Total > 0} />`}
         ${Omitted > 0 && html`<p class="notice">${plural(Omitted, "more problem")} will be listed as these are solved.</p>`}
         <${Unprotected} rows=${unprotected} />
-        ${HostLoss && html`<p class="muted">${HostLoss} <a href=${href("/nodes")}>Show each node</a></p>`}`}
+        ${HostLoss && html`<p class="muted">${HostLoss} <a href=${href("/nodes")}>Show each node</a></p>`}
+        <${NotifyTargets} />`}
       <//>
     <//>`;
 }

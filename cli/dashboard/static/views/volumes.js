@@ -5,7 +5,7 @@ import { Card, Empty, Loaded, Page } from "../components/page.js";
 import { Ago, Badge, Meter } from "../components/parts.js";
 import { compare, Table } from "../components/table.js";
 import { may, post, status, useApi, useSession } from "../lib/api.js";
-import { bytes, capitalized, command, duration } from "../lib/format.js";
+import { bytes, capitalized, command, duration, onHost } from "../lib/format.js";
 import { href } from "../lib/router.js";
 import { html } from "../lib/ui.js";
 
@@ -14,7 +14,7 @@ const RECENT_MS = 24 * 3600 * 1000;
 const NONE = html`<span class="muted">–</span>`;
 const STATE_TONES = { running: "busy", aborting: "warning", completed: "ok", failed: "error" };
 
-const refOf = (volume) => `${volume.Pyswarm.Hostname}/${volume.Name}`;
+const refOf = (volume) => onHost(volume.Pyswarm.Hostname, volume.Name);
 const slotsOf = (volume) => volume.Pyswarm.Claims.map((claim) => [claim.ServiceID, claim.Slot ? `${claim.ServiceName}.${claim.Slot}` : claim.ServiceName]);
 const isRunning = (operation) => operation.State === "running" || operation.State === "aborting";
 const shortName = (name) => (/^[0-9a-f]{64}$/.test(name) ? name.slice(0, 12) : name);
@@ -114,13 +114,18 @@ const OPERATION_COLUMNS = [
   { title: "Details", cell: progress },
 ];
 
+function trigger(backup) {
+  if (backup.Scheduled) return "schedule";
+  return backup.ForDeployment ? "deployment" : "manual";
+}
+
 const BACKUP_COLUMNS = [
-  { title: "Volume", sort: (backup) => backup.Volume, cell: (backup) => `${backup.Hostname}/${shortName(backup.Volume)}` },
+  { title: "Volume", sort: (backup) => backup.Volume, cell: (backup) => onHost(backup.Hostname, shortName(backup.Volume)) },
   { title: "Created", sort: (backup) => Date.parse(backup.CreatedAt), cell: (backup) => html`<${Ago} time=${backup.CreatedAt} />` },
   { title: "Size", numeric: true, sort: (backup) => backup.SizeBytes, cell: (backup) => bytes(backup.SizeBytes) },
   { title: "Added", numeric: true, wide: true, sort: (backup) => backup.AddedBytes, cell: (backup) => bytes(backup.AddedBytes) },
   { title: "Store", sort: (backup) => backup.Store, cell: (backup) => [backup.Store, ...(backup.Hosts ?? []).slice(1)].join(", ") },
-  { title: "Trigger", wide: true, cell: (backup) => (backup.Scheduled ? "schedule" : "manual") },
+  { title: "Trigger", wide: true, cell: trigger },
   { title: "Verified", wide: true, cell: (backup) => (backup.VerifiedAt ? html`<${Ago} time=${backup.VerifiedAt} />` : NONE) },
   { title: "ID", wide: true, cell: (backup) => html`<code>${backup.ID.slice(0, 12)}</code>` },
 ];
@@ -142,7 +147,7 @@ export function Volumes({ query }) {
   const operations = useApi("/pyswarm/operations", { on, everyMs: 2000 }).data ?? [];
   const shown = noteworthy(operations);
   const words = (query.q ?? "").toLowerCase().split(/\s+/);
-  const matches = (backup) => words.every((word) => `${backup.Hostname}/${backup.Volume}`.toLowerCase().includes(word));
+  const matches = (backup) => words.every((word) => onHost(backup.Hostname, backup.Volume).toLowerCase().includes(word));
   return html`
     <${Page} title="Volumes">
       ${mayList
