@@ -11,6 +11,7 @@ from pyswarm.cli.parsing.base import Entry, LazyGroup, command, may_be_stale, pa
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.specs.release import require_release
+from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.common.text import abridged
 
 _PATH = "/pyswarm/zones"
@@ -38,7 +39,7 @@ zone = LazyGroup(
 @click.option(
     "--provider",
     required=True,
-    type=click.Choice(("cloudflare", "hetzner", "rfc2136")),
+    type=click.Choice(tuple(DNS_PROVIDERS)),
     help="Who serves the zone",
 )
 @click.option("--secret", required=True, metavar="NAME", help="Secret with the API token or the TSIG key")
@@ -56,8 +57,8 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
     added = _when_checked(client, parse_name(name))
     if added["Error"]:
         raise CliError(
-            f"zone {name} was added, but its records cannot be updated: {added['Error']}; "
-            "check that the credentials may change them"
+            f"zone {name} was added, but not all of its records can be updated: {added['Error']}; "
+            "check that the credentials may change them, and that the provider's quota has room"
         )
     warn(added)
     emit(added["Name"])

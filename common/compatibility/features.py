@@ -120,3 +120,5 @@ DECLARED_MOUNTS: Final = 6
 PATHS_IN_PLACE: Final = 6
 #: The silence of ``node reboot`` covers only the problems that the reboot causes.
 REBOOT_SILENCES: Final = 6
+#: A zone remembers the names that its provider has refused, and those that bypass a proxied wildcard.
+ZONE_FINDINGS: Final = 6

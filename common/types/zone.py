@@ -39,7 +39,8 @@ class Zone(Object, frozen=True):
     challenges: dict[str, tuple[str, ...]] = {}
     #: The addresses that names had before the swarm took them over, and get back when it no longer uses them.
     originals: dict[str, tuple[str, ...]] = {}
-    #: The records of others that each name of the swarm has, such as ``CNAME example.net``.
+    #: The records of others that each name of the swarm has, such as ``CNAME example.net``. The record of a
+    #: proxied wildcard begins with the wildcard's name.
     conflicts: dict[str, str] = {}
     withdrawals: tuple[Withdrawal, ...] = ()
     #: Until when resolvers may have records that were replaced.
@@ -51,6 +52,10 @@ class Zone(Object, frozen=True):
     error: str = ""
     #: From a restore of the swarm until the zone is added again: the original swarm may still keep its records.
     is_paused: bool = False
+    #: Why the provider has not changed the records of single names at the last attempt.
+    failures: Annotated[dict[str, str], Since(6)] = {}
+    #: The names whose unproxied records the swarm has created, each with the proxied wildcard that it bypasses.
+    bypassed_wildcards: Annotated[dict[str, str], Since(6)] = {}
 
 
 class ZoneHost(Object, frozen=True, kw_only=True, omit_defaults=False):

@@ -14,11 +14,11 @@ from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
-from pyswarm.manager.resources.zones.plan import zone_of
-from pyswarm.manager.resources.zones.provider import ask_provider
+from pyswarm.manager.resources.zones.child_calls import ask_provider
 from pyswarm.manager.resources.zones.secrets import require_no_service
 from pyswarm.manager.resources.zones.settings import request_for
 from pyswarm.manager.resources.zones.status import zone_status
+from pyswarm.manager.resources.zones.wanted import zone_of
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -57,7 +57,7 @@ class ZoneControl:
         def build(tx: Transaction) -> None:
             _secret(tx.view, request.secret)
             if stored := tx.view.zones.get(name):
-                tx.update(replace(stored, spec=spec, checked_at=None, error="", is_paused=False))
+                tx.update(replace(stored, spec=spec, checked_at=None, error="", failures={}, is_paused=False))
             elif len(tx.view.zones) >= MAX_ZONES:
                 raise FailedPrecondition(f"the swarm has {MAX_ZONES} zones already, and no more are possible")
             else:

@@ -8,13 +8,14 @@ import logging
 from support.bind import KEY, SECRET
 
 from fuzz.target import Target, texts
+from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Secret, SecretSpec
 from pyswarm.common.types.notify import check_url
 from pyswarm.common.types.zone import ZoneSpec
 from pyswarm.manager.monitoring.notify.child import Order, carry_out
-from pyswarm.manager.resources.zones.protocol import PROVIDERS
-from pyswarm.manager.resources.zones.settings import read_credentials, request_for
+from pyswarm.manager.resources.zones.credentials import read_credentials
+from pyswarm.manager.resources.zones.settings import request_for
 
 KEY_LINE = f"hmac-sha256:swarm:{SECRET}"
 #: Every URL has this password, which no error may repeat.
@@ -32,7 +33,7 @@ URLS = (
 
 def read_dns_credentials(data: bytes) -> None:
     """Reads a secret's content as the credentials of each provider."""
-    for provider in PROVIDERS:
+    for provider in DNS_PROVIDERS:
         try:
             credentials = read_credentials(provider, "dns-token", data)
         except InvalidArgument as exc:
@@ -46,7 +47,7 @@ def read_dns_credentials(data: bytes) -> None:
 def read_dns_server(data: bytes) -> None:
     """Reads the value of ``--server`` for each provider."""
     secret = Secret(id="s", spec=SecretSpec(name="dns-key", data=KEY_LINE.encode()))
-    for provider in PROVIDERS:
+    for provider in DNS_PROVIDERS:
         try:
             request = request_for("example.org", ZoneSpec(provider, "s", data.decode(errors="replace")), secret)
         except InvalidArgument:

@@ -13,6 +13,8 @@ SECRET = "c2VjcmV0IG9mIHRoZSB0ZXN0cycgVFNJRyBrZXkgMDE="
 #: As ``tsig-keygen`` writes them. The second may only read.
 KEY = f'key "swarm" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
 READ_ONLY_KEY = KEY.replace("swarm", "reader")
+#: The rules of ``update-policy`` that the manual gives.
+POLICY = "grant swarm zonesub A TXT;"
 #: The records that the zone begins with, which are nobody's business.
 FOREIGN = (
     "@ 3600 MX 10 mail.example.org.",
@@ -26,7 +28,7 @@ FOREIGN = (
 class Bind:
     """Listens on ``server``."""
 
-    def __init__(self, directory: Path, host: str, netns: str) -> None:
+    def __init__(self, directory: Path, host: str, netns: str, policy: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._directory = directory
         self._enter = ["ip", "netns", "exec", netns] if netns else []
@@ -47,7 +49,7 @@ options {{
 zone "{ZONE}" {{
   type primary; file "zone";
   allow-transfer {{ key swarm; key reader; }};
-  update-policy {{ grant swarm zonesub A TXT; }};
+  update-policy {{ {policy} }};
 }};
 """)
 
@@ -84,10 +86,10 @@ zone "{ZONE}" {{
 
 
 @contextmanager
-def bind(directory: Path, host: str = "127.0.0.1", netns: str = "") -> Iterator[Bind]:
+def bind(directory: Path, host: str = "127.0.0.1", netns: str = "", policy: str = POLICY) -> Iterator[Bind]:
     """Runs a server on loopback, or in a namespace of a lab."""
     require_binary("named", "dig", "nsupdate")
-    server = Bind(directory, host, netns)
+    server = Bind(directory, host, netns, policy)
     try:
         server.start()
         yield server

@@ -22,7 +22,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.zone import Zone, ZoneHost, ZoneSpec
 from pyswarm.manager.resources.zones.loop import ZoneLoop
-from pyswarm.manager.resources.zones.protocol import RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import Failure, RecordSet, Reply, Request
 from pyswarm.manager.resources.zones.status import zone_status
 from support.bind import KEY, ZONE
 from support.state_objects import add, service
@@ -55,21 +55,26 @@ class ZoneSwarm:
         self.records: dict[tuple[str, str], RecordSet] = {}
         self.requests: list[Request] = []
         self.is_down = self.loses_answers = False
+        #: The names whose changes the provider refuses.
+        self.refused: set[str] = set()
         self._leader: asyncio.Task[None] | None = None
 
     async def _provider(self, request: Request) -> Reply:
         self.requests.append(request)
         if self.is_down:
             raise Unavailable("connection refused")
-        reply = Reply(tuple(self.records.values()))
+        before, failures = tuple(self.records.values()), []
         for change in request.changes:
-            self.put(change.name, change.type, *change.after, ttl_s=60)
+            if change.name in self.refused:
+                failures.append(Failure(change.name, change.type, "quota exceeded"))
+            else:
+                self.put(change.name, change.type, *change.after, ttl_s=60, is_proxied=change.is_proxied)
         if request.changes and self.loses_answers:
             raise Unavailable("no answer")
-        return reply
+        return Reply(before, failures=tuple(failures))
 
-    def put(self, name: str, kind: str, *values: str, ttl_s: int = 3600) -> None:
-        self.records[name, kind] = RecordSet(name, kind, tuple(sorted(values)), ttl_s)
+    def put(self, name: str, kind: str, *values: str, ttl_s: int = 3600, is_proxied: bool = False) -> None:
+        self.records[name, kind] = RecordSet(name, kind, tuple(sorted(values)), ttl_s, is_proxied)
         if not values:
             del self.records[name, kind]
 

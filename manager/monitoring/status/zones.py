@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.text import abridged
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, sentence
-from pyswarm.manager.resources.zones.status import secret_name, zone_warnings
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, sentence
+from pyswarm.manager.resources.zones.status import failure_summary, secret_name, zone_warnings
 
 
 def zone_problems(view: View) -> Iterator[Problem]:
@@ -36,6 +37,19 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 detail=zone.error,
                 remedy="Check that the managers reach the provider, and that the credentials may change the zone. "
                 f"'{replace_secret}' replaces them. The swarm tries again every minute.",
+            )
+        elif zone.failures:
+            yield Problem(
+                id=f"domain/{zone.name}/zone",
+                severity=Severity.WARNING,
+                kind="domain",
+                name=zone.name,
+                title=f"The DNS records of {abridged(sorted(zone.failures), MAX_NAMED)} cannot be updated",
+                cause="The provider has not made the change, so records may be missing or name a dead host. "
+                f"Other names in {zone.name} are not affected.",
+                detail=failure_summary(zone),
+                remedy="Check at your DNS provider that the credentials may change these records, and that the "
+                "zone's quota has room for them. The swarm keeps trying.",
             )
         for warning in zone_warnings(zone, tuple(view.nodes.values())):
             yield Problem(

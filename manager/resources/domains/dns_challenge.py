@@ -15,7 +15,7 @@ from pyswarm.common.types import timestamp
 from pyswarm.common.types.domain_certificate import AcmeStep, DomainCertificate
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.backoff import NO_ZONE, TXT_REFUSED, TXT_UNPUBLISHED, AcmeError
-from pyswarm.manager.resources.zones.plan import challenge_name, zone_of
+from pyswarm.manager.resources.zones.wanted import challenge_name, zone_of
 
 WAIT_S = 180.0
 #: Servers that the leader cannot reach, as through a firewall, are left to the CA after this time.
@@ -44,8 +44,9 @@ async def wait_for_txt(view: View, name: str, value: str, clock: Clock) -> None:
     while (zone := zone_of(view, name)) is not None:
         waited_s = clock.monotonic() - began_s
         reason = "the provider has not taken it"
-        if zone.error and zone.checked_at is not None and zone.checked_at >= began:
-            reason = zone.error
+        error = zone.error or zone.failures.get(txt_name)
+        if error and zone.checked_at is not None and zone.checked_at >= began:
+            reason = error
             break
         if txt_name in zone.conflicts:
             reason = f"resolvers are sent elsewhere by the record {zone.conflicts[txt_name]}"

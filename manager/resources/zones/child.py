@@ -1,137 +1,68 @@
-"""The process that reads and changes one zone with octoDNS, so that the manager never loads that library.
+"""The process that reads and changes one zone, so that the manager never loads a provider's library.
 
-octoDNS's own planning is not used: it would delete every record that it is not told of.
+These rules hold for every provider:
+
+- A record set is changed only if it still has the values that the leader has read.
+- Changes that remove a value begin first, as the value may be the address of a dead host.
+- If a record set both loses and gains values, the removal is a change of its own. So a quota that refuses the new
+  values does not keep the old ones. A set is never emptied for that.
+- A change that fails does not stop the other changes.
 """
 
-from collections.abc import Callable
-from copy import deepcopy
-from functools import cache, partial
-from typing import Any
+from collections.abc import Sequence
+from importlib import import_module
 
-from octodns import idna
-from octodns.provider.plan import Plan
-from octodns.record import Create, Delete, Record, Update
-from octodns.zone import Zone
+from msgspec.structs import replace
 
 from pyswarm.common.runtime.python_child import serve
-from pyswarm.manager.resources.zones.protocol import (
-    CHALLENGE_LABEL,
-    CLOUDFLARE,
-    HETZNER,
-    TTL_S,
-    Change,
-    RecordSet,
-    Reply,
-    Request,
-)
+from pyswarm.common.text import one_line
+from pyswarm.manager.resources.zones.protocol import Change, Failure, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.providers.interface import Provider, reason_of
 
-_TYPES = frozenset({"A", "AAAA", "ALIAS", "CNAME", "NS", "TXT"})
-_TIMEOUT_S = 10
+_MAX_REASON_CHARS = 300
 
 
 def handle(request: Request) -> Reply:
-    """Does what the leader asks."""
+    """Reads the zone, and makes the request's changes."""
+
+    def presentable(reason: str) -> str:
+        return one_line(reason.replace(request.credentials.secret, "***"), _MAX_REASON_CHARS)
+
     try:
-        provider, zone = _provider(request), Zone(f"{request.zone}.", [])
-        _skip_other_records(provider)
-        provider.populate(zone, lenient=True)
-        found = {(record.fqdn[:-1].lower(), record._type): record for record in zone.records}
-        records = {key: _record_set(*key, record) for key, record in found.items()}
-        if request.provider == CLOUDFLARE:
-            nameservers = provider.zones.get(zone.name, {}).get("name_servers", ())
+        module = import_module(f"pyswarm.manager.resources.zones.providers.{request.provider}")
+        provider: Provider = module.connect(request)
+        zone = provider.read()
+        failures = apply_changes(provider, zone.records, request.changes)
+    except Exception as exc:  # noqa: BLE001 - the errors of the providers' libraries have no common base
+        return Reply(error=presentable(reason_of(exc)))
+    shown = tuple(replace(failure, reason=presentable(failure.reason)) for failure in failures)
+    return Reply(zone.records, zone.nameservers, shown)
+
+
+def apply_changes(provider: Provider, records: Sequence[RecordSet], changes: Sequence[Change]) -> list[Failure]:
+    """Makes the changes to a zone that has these ``records``, and returns those that have failed."""
+    present = {(record.name, record.type): record.values for record in records}
+    failures: list[Failure] = []
+    removals: list[Change] = []
+    others: list[Change] = []
+    after_removals: list[Change] = []
+    for change in changes:
+        kept = tuple(value for value in change.before if value in change.after)
+        if present.get((change.name, change.type), ()) != change.before:
+            failures.append(Failure(change.name, change.type, "somebody else changed them at the same time"))
+        elif kept == change.before:
+            others.append(change)
+        elif kept and kept != change.after:
+            removals.append(replace(change, after=kept))
+            after_removals.append(replace(change, before=kept))
         else:
-            nameservers = records[request.zone, "NS"].values if (request.zone, "NS") in records else ()
-        # Providers take a missing zone for an empty one, and would create it.
-        if not nameservers:
-            return Reply(error="the provider has no such zone, or hides it from these credentials")
-        for change in request.changes:
-            present = records.get((change.name, change.type))
-            if (present.values if present is not None else ()) != change.before:
-                return Reply(error=f"the records of {change.name} were changed by somebody else at the same time")
-        if changes := [_change(zone, found.get((each.name, each.type)), each) for each in request.changes]:
-            provider.apply(Plan(zone, zone, changes, exists=True))
-        return Reply(tuple(records.values()), tuple(nameservers))
-    except Exception as exc:  # noqa: BLE001 - the providers' errors have no common base
-        return Reply(error=(str(exc) or type(exc).__name__).replace(request.credentials.secret, "***"))
-
-
-def _skip_other_records(provider: Any) -> None:
-    """One record that octoDNS cannot parse, such as a TXT record that is not UTF-8, would fail the whole zone."""
-
-    def matters(record: Any) -> bool:
-        name, kind = (record["name"], record["type"]) if isinstance(record, dict) else (record.name, record._type)
-        return kind in _TYPES and (kind != "TXT" or name.lower().startswith(CHALLENGE_LABEL))
-
-    read = provider.zone_records
-    provider.zone_records = lambda *args, **kwargs: list(filter(matters, read(*args, **kwargs)))
-    # So would a name in Punycode that IDNA 2008 forbids, such as an emoji. Nothing here needs it decoded.
-    idna.decode = str
-
-
-def _record_set(name: str, kind: str, record: Any) -> RecordSet:
-    values = [str(value) for value in (record.values if hasattr(record, "values") else [record.value])]
-    if kind != "TXT":
-        values = [value.lower().removesuffix(".") for value in values]
-    return RecordSet(name, kind, tuple(sorted(values)), record.ttl)
-
-
-def _change(zone: Any, present: Any, change: Change) -> Any:
-    if not change.after:
-        return Delete(present)
-    # The provider's own settings stay, such as Cloudflare's "proxied", except for its automatic TTL.
-    settings = deepcopy(present.octodns) if present is not None else {}
-    settings.get("cloudflare", {}).pop("auto-ttl", None)
-    data = {"type": change.type, "ttl": TTL_S, "values": list(change.after), "octodns": settings}
-    new = Record.new(zone, zone.hostname_from_fqdn(f"{change.name}."), data, lenient=True)
-    return Create(new) if present is None else Update(present, new)
-
-
-def _provider(request: Request) -> Any:
-    """Imports only the provider that is needed."""
-    credentials = request.credentials
-    if request.provider == CLOUDFLARE:
-        from octodns_cloudflare import CloudflareProvider
-
-        # Page rules would need another permission, and a retry would sleep for five minutes.
-        options = {"pagerules": False, "retry_count": 0, "min_ttl": TTL_S, "timeout": _TIMEOUT_S}
-        api = {"api_url": request.server} if request.server else {}
-        return CloudflareProvider(request.provider, token=credentials.secret, **options, **api)
-    if request.provider == HETZNER:
-        return _hetzner(request)
-    from octodns_bind import Rfc2136Provider
-
-    return Rfc2136Provider(
-        request.provider,
-        request.server,
-        port=request.port,
-        timeout=_TIMEOUT_S,
-        key_name=credentials.key_name,
-        key_secret=credentials.secret,
-        key_algorithm=credentials.algorithm,
-    )
-
-
-def _hetzner(request: Request) -> Any:
-    from hcloud import Client
-    from octodns_hetzner import HetznerProvider
-
-    token = request.credentials.secret
-    provider = HetznerProvider(request.provider, token, backend="hcloud")
-    api: dict[str, Any] = {"api_endpoint": request.server} if request.server else {}
-    zones = provider._client._zones = Client(token, timeout=_TIMEOUT_S, poll_interval=0.25, **api).zones
-    # The provider's own methods take a failed read for an empty zone, and read the zone again for each change.
-    zone = provider._client._get_zone_by_id_or_name = cache(zones.get)
-    rrsets = cache(lambda zone_id: zone(zone_id).get_rrset_all())
-    provider._client._get_rrsets = lambda found: rrsets(found.id)
-    for method in ("create_rrset", "set_rrset_records", "change_rrset_ttl", "delete_rrset"):
-        setattr(zones, method, partial(_finish_action, getattr(zones, method)))
-    return provider
-
-
-def _finish_action(start: Callable[..., Any], *args: Any, **kwargs: Any) -> None:
-    """Hetzner answers a change with an action that may still fail, which its provider does not wait for."""
-    answer = start(*args, **kwargs)
-    getattr(answer, "action", answer).wait_until_finished()
+            removals.append(change)
+    # No visitor is sent to a name that loses all of its records, so such a name can wait for those in use.
+    removals.sort(key=lambda change: not change.after)
+    failures += provider.write([*removals, *others])
+    failed = {(failure.name, failure.type) for failure in failures}
+    failures += provider.write([change for change in after_removals if (change.name, change.type) not in failed])
+    return failures
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
 from pyswarm.common.errors import InvalidArgument, NotFound, NotLeader, OutcomeUnknown, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.backoff import Backoff
@@ -17,9 +18,12 @@ from pyswarm.common.types import Node, Secret, Service
 from pyswarm.common.types.domain_certificate import DomainCertificate
 from pyswarm.common.types.zone import Zone
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
-from pyswarm.manager.resources.zones import hosts, plan
-from pyswarm.manager.resources.zones.provider import Provider, ask_provider
+from pyswarm.manager.resources.zones import hosts, stored
+from pyswarm.manager.resources.zones.child_calls import AskProvider, ask_provider
+from pyswarm.manager.resources.zones.plan import plan_changes
+from pyswarm.manager.resources.zones.protocol import Failure
 from pyswarm.manager.resources.zones.settings import request_for
+from pyswarm.manager.resources.zones.wanted import Wanted, names_by_zone, wanted_records
 
 log = get_logger("zones")
 
@@ -28,6 +32,8 @@ CHECK_INTERVAL_S, CONFLICT_INTERVAL_S = 600.0, 120.0
 #: Resolvers remember for long that a name does not exist, so it outlasts a ``down`` that is followed by an ``up``.
 KEEP_UNUSED_S = 300.0
 _FIRST_RETRY_S, _LONGEST_RETRY_S = 5.0, 60.0
+#: Each failed change is tried again, so many failures must not use up Hetzner's one request a second.
+_RETRY_S_PER_FAILURE = 3.0
 #: Each has a child process of some 50 MB.
 _MAX_JOBS = 4
 
@@ -48,7 +54,7 @@ class ZoneLoop(StoreLoop):
 
     name = "zones"
 
-    def __init__(self, store: Store, clock: Clock, provider: Provider = ask_provider) -> None:
+    def __init__(self, store: Store, clock: Clock, provider: AskProvider = ask_provider) -> None:
         super().__init__(store, clock)
         self._provider = provider
         self._owner = TaskGroupOwner(self.name)
@@ -94,13 +100,13 @@ class ZoneLoop(StoreLoop):
         )
         healthy_for_s = self._ages(self._healthy_since_s, healthy, hosts.ADD_AFTER_S, now_s)
         broken_for_s = self._ages(self._broken_since_s, broken, hosts.DROP_AFTER_S, now_s)
-        used = plan.names_by_zone(view)
+        used = names_by_zone(view)
         for zone in zones:
             progress, names = self._progress[zone.id], used.get(zone.id, set())
             unused_for_s = self._ages(progress.unused_since_s, zone.addrs.keys() - names, KEEP_UNUSED_S, now_s)
             names |= {name for name, age_s in unused_for_s.items() if age_s < KEEP_UNUSED_S}
             addrs = hosts.chosen_addrs(zone, nodes, healthy_for_s, broken_for_s)
-            wanted = plan.wanted_records(view, zone, names, addrs)
+            wanted = wanted_records(view, zone, names, addrs)
             inputs = wanted, zone.spec, [version.id for version in view.secrets.versions(zone.spec.secret_id)]
             if inputs == progress.inputs and now_s < progress.due_s and zone.checked_at is not None:
                 self._check_at_s = min(self._check_at_s, progress.due_s)
@@ -125,19 +131,16 @@ class ZoneLoop(StoreLoop):
         self._check_at_s = 0.0
         self.wake_in(0)
 
-    async def _attempt(self, zone: Zone, wanted: plan.Wanted, progress: _Progress) -> None:
+    async def _attempt(self, zone: Zone, wanted: Wanted, progress: _Progress) -> None:
         try:
             try:
-                has_conflicts = await self._update_records(zone, wanted)
+                wait_s = await self._update_records(zone, wanted, progress.backoff)
             except (InvalidArgument, Unavailable) as exc:
                 error = str(exc)
                 log.warning("cannot update the DNS records", zone=zone.name, reason=error)
-                progress.due_s = self.clock.monotonic() + progress.backoff.next_s()
-                await self._change(zone, lambda stored, now: replace(stored, checked_at=now, error=error))
-            else:
-                progress.backoff.reset()
-                interval_s = CONFLICT_INTERVAL_S if has_conflicts else CHECK_INTERVAL_S
-                progress.due_s = self.clock.monotonic() + interval_s
+                wait_s = progress.backoff.next_s()
+                await self._change(zone, lambda current, now: replace(current, checked_at=now, error=error))
+            progress.due_s = self.clock.monotonic() + wait_s
         except (NotFound, NotLeader, OutcomeUnknown, Unavailable):
             progress.inputs = None
             await self.clock.sleep(_FIRST_RETRY_S)
@@ -147,31 +150,42 @@ class ZoneLoop(StoreLoop):
             progress.inputs = None
             await self.clock.sleep(_LONGEST_RETRY_S)
 
-    async def _update_records(self, zone: Zone, wanted: plan.Wanted) -> bool:
-        """Returns whether a name has the records of others."""
+    async def _update_records(self, zone: Zone, wanted: Wanted, backoff: Backoff) -> float:
+        """Reads the zone, changes its records, and stores the result. Returns when to do so again, in seconds."""
         versions = self.store.view.secrets.versions(zone.spec.secret_id)
         if not versions:
             raise InvalidArgument("the zone's secret is gone")
         request = request_for(zone.name, zone.spec, versions[-1])
         reply = await self._provider(request)
-        todo = plan.plan_changes(zone, wanted, reply.records)
-        if todo.changes:
-            await self._change(zone, lambda stored, now: plan.before_changes(stored, todo, now))
-            await self._provider(replace(request, changes=todo.changes))
-            log.info("updated DNS records", zone=zone.name, changes=len(todo.changes), addrs=wanted.addrs)
-        servers = plan.nameservers(request, reply)
-        await self._change(
-            zone, lambda stored, now: replace(plan.after_changes(stored, wanted, todo, now), nameservers=servers)
-        )
-        return bool(todo.conflicts)
+        plan = plan_changes(zone, wanted, reply.records)
+        failures: tuple[Failure, ...] = ()
+        if plan.changes:
+            await self._change(zone, lambda current, now: stored.before_changes(current, plan, now))
+            failures = (await self._provider(replace(request, changes=tuple(plan.changes)))).failures
+            for failure in failures:
+                log.warning("cannot update the DNS records", name=failure.name, reason=failure.reason)
+            if made := len(plan.changes) - len(failures):
+                log.info("updated DNS records", zone=zone.name, changes=made, addrs=wanted.addrs)
+
+        def with_result(current: Zone, now: datetime) -> Zone:
+            result = stored.after_changes(current, wanted, plan, failures, now)
+            if not self.store.can_store(features.ZONE_FINDINGS):
+                result = stored.for_earlier_managers(result)
+            return replace(result, nameservers=stored.nameservers(request, reply))
+
+        await self._change(zone, with_result)
+        if failures:
+            return max(backoff.next_s(), len(failures) * _RETRY_S_PER_FAILURE)
+        backoff.reset()
+        return CONFLICT_INTERVAL_S if plan.conflicts or plan.bypassed_wildcards else CHECK_INTERVAL_S
 
     async def _change(self, zone: Zone, change: Callable[[Zone, datetime], Zone]) -> None:
-        """Raises NotFound if the zone was removed, or given another spec."""
+        """Stores a change of the zone. Raises NotFound if the zone was removed, or given another spec."""
 
         def build(tx: Transaction) -> None:
-            stored = tx.view.zones.get(zone.id)
-            if stored is None or stored.spec != zone.spec:
+            current = tx.view.zones.get(zone.id)
+            if current is None or current.spec != zone.spec:
                 raise NotFound(f"zone {zone.name} not found")
-            tx.update(change(stored, tx.now))
+            tx.update(change(current, tx.now))
 
         await self.store.update(build, reason="DNS records")

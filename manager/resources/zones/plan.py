@@ -1,200 +1,145 @@
 """Which records of a zone to change. Pure.
 
-The swarm owns values, not names: it removes only what it has published, and the addresses of its own hosts.
+- The swarm owns values, not names: it removes only what it has published, and the addresses of its own hosts.
+- A name that points only at the swarm's hosts is adopted. A name that points elsewhere is left alone.
+- A name in use keeps its last address.
+- No change takes a name out of the provider's proxy. Under a proxied wildcard, a new name gets proxied records. If
+  that wildcard sends the name elsewhere, as into a tunnel, the name is left alone.
+- Unproxied records that the swarm has created under a proxied wildcard are reported, and stay unproxied: the site
+  may depend on that by now.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
 
-from msgspec.structs import replace
-
-from pyswarm.common.domains.labels import names_of, wildcard_of
-from pyswarm.common.nodes.public_addrs import known_addrs
-from pyswarm.common.text import MAX_HOSTNAME_CHARS, abridged
-from pyswarm.common.types.zone import Withdrawal, Zone
-from pyswarm.manager.consensus.state.view import View
-from pyswarm.manager.resources.zones.hosts import address_of, published_addrs
-from pyswarm.manager.resources.zones.protocol import (
-    CHALLENGE_LABEL,
-    DNS_PORT,
-    TTL_S,
-    Change,
-    RecordSet,
-    Reply,
-    Request,
-)
-
-Values = dict[str, tuple[str, ...]]
-
-#: That of Cloudflare's proxied records, which no change lowers.
-_FIXED_TTL_S = 300
+from pyswarm.common.text import abridged
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.resources.zones.protocol import TTL_S, Change, RecordSet
+from pyswarm.manager.resources.zones.records import ZoneRecords, described
+from pyswarm.manager.resources.zones.wanted import Values, Wanted
 
 
-class Wanted(NamedTuple):
-    """What a zone should have: ``addrs`` for each of ``names``, and the TXT values of ACME's ``challenges``."""
+@dataclass
+class Plan:
+    """The changes, and the fields of `Zone` once the changes are made."""
 
-    names: frozenset[str]
-    addrs: tuple[str, ...]
-    challenges: Values
-    #: The address of each node for this zone, healthy or not; and all their addresses.
-    host_addrs: frozenset[str]
-    known_addrs: frozenset[str]
-
-
-class Plan(NamedTuple):
-    """The changes, and the fields of `Zone` once they are made. ``replaced_ttl_s`` is the longest TTL of the A
-    records that they replace."""
-
-    changes: tuple[Change, ...]
-    addrs: Values
-    challenges: Values
-    originals: Values
-    conflicts: dict[str, str]
-    replaced_ttl_s: int
-
-
-def zone_of(view: View, name: str) -> Zone | None:
-    """The innermost zone that has the name."""
-    return next(filter(None, map(view.zones.get, _up_from(name))), None)
-
-
-def names_by_zone(view: View) -> dict[str, set[str]]:
-    """The names that need records, in each zone that has some."""
-    names = set(names_of(domain for service in view.services.values() for domain in service.endpoint.domains))
-    # In DNS, a wildcard does not answer for a name that has any record below it (RFC 4592).
-    names |= {above for name in names for above in _up_from(name) if wildcard_of(above) in names}
-    found: dict[str, set[str]] = {}
-    for name in names:
-        if zone := zone_of(view, name):
-            found.setdefault(zone.id, set()).add(name)
-    return found
-
-
-def challenge_name(name: str) -> str:
-    """Where the CA looks for the answer to a DNS-01 challenge. A wildcard shares it with the rest of its name."""
-    return f"{CHALLENGE_LABEL}.{name.removeprefix('*.')}"
-
-
-def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> Wanted:
-    """What the zone should have, for these names and addresses."""
-    nodes = tuple(view.nodes.values())
-    host_addrs = frozenset(address_of(node, zone.name) for node in nodes)
-    answers: list[Values] = [
-        {challenge_name(record.name): (record.order.txt_value,)}
-        for record in view.domain_certificates.values()
-        if record.is_used and record.order and record.order.txt_value and zone_of(view, record.name) is zone
-        # A record that cannot exist would fail the changes of all names.
-        if len(challenge_name(record.name)) <= MAX_HOSTNAME_CHARS
-    ]
-    return Wanted(
-        frozenset(names), addrs, _merged(*answers), host_addrs, frozenset().union(*map(known_addrs, nodes))
-    )
+    changes: list[Change] = field(default_factory=list)
+    addrs: Values = field(default_factory=dict)
+    challenges: Values = field(default_factory=dict)
+    originals: Values = field(default_factory=dict)
+    conflicts: dict[str, str] = field(default_factory=dict)
+    bypassed_wildcards: dict[str, str] = field(default_factory=dict)
+    #: The longest TTL of the A records that the changes replace.
+    replaced_ttl_s: int = 0
 
 
 def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Plan:
     """Compares what is wanted with the ``records`` that were read."""
-    found = {(record.name, record.type): record.values for record in records}
-    changes: list[Change] = []
-    addrs: Values = {}
-    challenges: Values = {}
-    conflicts: dict[str, str] = {}
-    # With a long TTL, an adopted record would lead visitors to a dead host for hours.
-    long_lived = {
-        (record.name, record.type)
-        for record in records
-        if record.type == "A" and record.ttl_s > (_FIXED_TTL_S if record.name in zone.addrs else TTL_S)
-    }
-
-    def keep(name: str, kind: str, ours: Collection[str], foreign: Iterable[str]) -> None:
-        before, after = found.get((name, kind), ()), tuple(sorted({*ours, *foreign}))
-        if before != after or (ours and (name, kind) in long_lived):
-            changes.append(Change(name, kind, before, after))
-        if ours:
-            (addrs if kind == "A" else challenges)[name] = tuple(sorted(ours))
-
-    for name in sorted(wanted.names.union(zone.addrs)):
-        present, owned = set(found.get((name, "A"), ())), set(zone.addrs.get(name, ()))
-        foreign = present - owned - wanted.host_addrs
-        if name not in wanted.names:
-            keep(name, "A", (), (present - owned) | wanted.host_addrs.intersection(zone.originals.get(name, ())))
-        elif detour := _detour(zone.name, name, found):
-            if detour.removeprefix("CNAME ") not in wanted.names:
-                conflicts[name] = detour
-        elif not present and (others := set(found.get((name, "AAAA"), ())) - wanted.known_addrs):
-            conflicts[name] = f"AAAA {abridged(sorted(others))}"
-        else:
-            if foreign:
-                conflicts[name] = f"A {abridged(sorted(foreign))}"
-            if not foreign or present & owned:
-                keep(name, "A", wanted.addrs or present - foreign, foreign)
+    planner = _Planner(zone, wanted, records)
+    for name in sorted(wanted.names):
+        planner.plan_used_name(name)
+    for name in sorted(zone.addrs.keys() - wanted.names):
+        planner.plan_unused_name(name)
     for name in sorted({*wanted.challenges, *zone.challenges}):
-        if not (detour := _detour(zone.name, name, found)):
-            foreign = set(found.get((name, "TXT"), ())).difference(zone.challenges.get(name, ()))
-            keep(name, "TXT", wanted.challenges.get(name, ()), foreign)
-        elif name in wanted.challenges:
-            conflicts[name] = detour
-    changed = {(change.name, change.type) for change in changes}
-    ttls_s = [record.ttl_s for record in records if record.type == "A" and (record.name, "A") in changed]
-    originals = {
-        name: values
-        for name in addrs
-        if (values := zone.originals.get(name) if name in zone.addrs else found.get((name, "A")))
-    }
-    return Plan(tuple(changes), addrs, challenges, originals, conflicts, max(ttls_s, default=0))
+        planner.plan_challenge(name)
+    return planner.plan
 
 
-def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
-    """The zone as it is stored before the changes, any of which may fail or be the leader's last act."""
-    replaced = {change.name: change.before for change in plan.changes if change.type == "A"}
-    # The address of a host that is dropped from an adopted name is published until then.
-    adopted = {
-        name: values for name, values in replaced.items() if name not in plan.conflicts and name in plan.addrs
-    }
-    return replace(
-        zone,
-        addrs=_merged(zone.addrs, plan.addrs, adopted),
-        challenges=_merged(zone.challenges, plan.challenges),
-        originals=zone.originals | plan.originals,
-        cached_until=max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s)),
-    )
+class _Planner:
+    def __init__(self, zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> None:
+        self._zone = zone
+        self._wanted = wanted
+        self._created = zone.addrs.keys() - zone.originals.keys()
+        self._records = ZoneRecords(zone.name, records, self._created)
+        self.plan = Plan()
 
+    def plan_used_name(self, name: str) -> None:
+        """Gives the name the wanted addresses, unless the name points elsewhere."""
+        records, wanted = self._records, self._wanted
+        if detour := records.detour(name):
+            if records.final_name(name, wanted.names) not in wanted.names:
+                self.plan.conflicts[name] = described(detour)
+            return
+        present = set(records.values(name, "A"))
+        if not present and (obstacle := self._obstacle_to_creating(name)):
+            self.plan.conflicts[name] = obstacle
+            return
+        foreign = self._foreign_addrs(name)
+        if foreign:
+            self.plan.conflicts[name] = f"A {abridged(sorted(foreign))}"
+        if foreign and present.isdisjoint(self._zone.addrs.get(name, ())):
+            return
+        self._set_values(name, "A", wanted.addrs or present - foreign, foreign)
+        if name in self._created:
+            self._note_bypass(name)
+        elif name in self.plan.addrs and (originals := self._zone.originals.get(name, tuple(sorted(present)))):
+            self.plan.originals[name] = originals
 
-def after_changes(zone: Zone, wanted: Wanted, plan: Plan, now: datetime) -> Zone:
-    """The zone as it is stored once its records are up to date."""
-    cached_until = max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s))
-    after = replace(
-        zone, addrs=plan.addrs, challenges=plan.challenges, originals=plan.originals, conflicts=plan.conflicts
-    )
-    absent = wanted.host_addrs - published_addrs(after)
-    withdrawals = {each.addr: each for each in zone.withdrawals}
-    withdrawals |= {addr: Withdrawal(addr, now, cached_until) for addr in published_addrs(zone)}
-    kept = tuple(withdrawals[addr] for addr in sorted(absent.intersection(withdrawals)))
-    return replace(after, withdrawals=kept, cached_until=cached_until, checked_at=now, error="")
+    def plan_unused_name(self, name: str) -> None:
+        """Removes the swarm's addresses, and gives an adopted name back those that still belong to hosts."""
+        foreign = set(self._records.values(name, "A")).difference(self._zone.addrs[name])
+        originals = self._wanted.host_addrs.intersection(self._zone.originals.get(name, ()))
+        self._set_values(name, "A", (), foreign | originals)
 
+    def plan_challenge(self, name: str) -> None:
+        """Publishes the wanted answers to ACME's challenges, and removes the swarm's earlier answers."""
+        if detour := self._records.detour(name):
+            if name in self._wanted.challenges:
+                self.plan.conflicts[name] = described(detour)
+            return
+        foreign = set(self._records.values(name, "TXT")).difference(self._zone.challenges.get(name, ()))
+        self._set_values(name, "TXT", self._wanted.challenges.get(name, ()), foreign)
 
-def nameservers(request: Request, reply: Reply) -> tuple[tuple[str, int], ...]:
-    """Where the zone's authoritative servers listen. The host's resolver may not know those of a private zone."""
-    glue = {record.name: record.values[0] for record in reply.records if record.type == "A" and record.values}
-    hosts = {name: glue.get(name, name) for name in sorted(reply.nameservers)}
-    return tuple(
-        (host, request.port if request.server in (name, host) else DNS_PORT) for name, host in hosts.items()
-    )
+    def _foreign_addrs(self, name: str) -> set[str]:
+        """Returns the name's IPv4 addresses that are not the swarm's."""
+        return set(self._records.values(name, "A")).difference(
+            self._zone.addrs.get(name, ()), self._wanted.host_addrs
+        )
 
+    def _foreign_ipv6_addrs(self, name: str) -> set[str]:
+        return set(self._records.values(name, "AAAA")) - self._wanted.known_addrs
 
-def _detour(zone: str, name: str, found: Mapping[tuple[str, str], tuple[str, ...]]) -> str:
-    """The record that sends resolvers elsewhere for the name: an alias, or the delegation of a subzone."""
-    delegations = [(each, "NS") for each in _up_from(name) if len(each) > len(zone)]
-    key = next((key for key in ((name, "CNAME"), (name, "ALIAS"), *delegations) if key in found), None)
-    return f"{key[1]} {abridged(found[key])}" if key is not None else ""
+    def _obstacle_to_creating(self, name: str) -> str:
+        """Returns the record by which a name without A records points elsewhere, or nothing."""
+        if foreign := self._foreign_ipv6_addrs(name):
+            return f"AAAA {abridged(sorted(foreign))}"
+        wildcard = self._records.proxied_wildcard(name)
+        if wildcard and self._records.reaches(wildcard, name) and not self._points_at_hosts(wildcard):
+            return f"{wildcard} {described(self._records.address_records(wildcard)[0])}"
+        return ""
 
+    def _points_at_hosts(self, name: str) -> bool:
+        """Returns whether the name leads to the swarm's hosts and nowhere else, perhaps through aliases."""
+        final = self._records.final_name(name, self._wanted.names)
+        if self._records.values(final, "A"):
+            return not self._foreign_addrs(final)
+        if self._records.values(final, "AAAA"):
+            return not self._foreign_ipv6_addrs(final)
+        return final in self._wanted.names
 
-def _up_from(name: str) -> Iterator[str]:
-    while name:
-        yield name
-        name = name.partition(".")[2]
+    def _note_bypass(self, name: str) -> None:
+        """Notes a name whose records keep its visitors away from a proxied wildcard."""
+        wildcard = self._records.proxied_wildcard(name)
+        if wildcard and self._records.reaches(wildcard, name) and not self._is_to_be_proxied(name):
+            self.plan.bypassed_wildcards[name] = wildcard
 
+    def _is_to_be_proxied(self, name: str) -> bool:
+        if self._records.address_records(name):
+            return self._records.is_proxied(name)
+        return bool(self._records.proxied_wildcard(name))
 
-def _merged(*all_values: Values) -> Values:
-    names = sorted(set().union(*all_values))
-    return {name: tuple(sorted({value for each in all_values for value in each.get(name, ())})) for name in names}
+    def _set_values(self, name: str, record_type: str, ours: Collection[str], foreign: Iterable[str]) -> None:
+        """Plans that a record set has these values, and notes which of them are the swarm's."""
+        present = self._records.get(name, record_type)
+        before, after = self._records.values(name, record_type), tuple(sorted({*ours, *foreign}))
+        is_address = record_type == "A"
+        is_proxied = is_address and self._is_to_be_proxied(name)
+        ttl_s = present.ttl_s if is_address and present is not None else 0
+        # A long TTL would lead visitors to a dead host for hours. The TTL of a proxied record cannot be changed.
+        needs_shorter_ttl = bool(ours) and ttl_s > TTL_S and not is_proxied
+        if before != after or needs_shorter_ttl:
+            self.plan.changes.append(Change(name, record_type, before, after, is_proxied))
+            self.plan.replaced_ttl_s = max(self.plan.replaced_ttl_s, ttl_s)
+        if ours:
+            owned = self.plan.addrs if is_address else self.plan.challenges
+            owned[name] = tuple(sorted(ours))

@@ -2,9 +2,7 @@
 
 import msgspec
 
-CLOUDFLARE, HETZNER, RFC2136 = PROVIDERS = ("cloudflare", "hetzner", "rfc2136")
 DNS_PORT = 53
-CHALLENGE_LABEL = "_acme-challenge"
 #: The lowest that Cloudflare and Hetzner accept.
 TTL_S = 60
 
@@ -27,6 +25,8 @@ class RecordSet(msgspec.Struct, frozen=True):
     type: str
     values: tuple[str, ...]
     ttl_s: int = TTL_S
+    #: Whether the provider answers with the addresses of its own proxy, and so hides these values.
+    is_proxied: bool = False
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -36,6 +36,16 @@ class Change(msgspec.Struct, frozen=True):
     type: str
     before: tuple[str, ...]
     after: tuple[str, ...]
+    #: Whether the records that are added go behind the provider's proxy.
+    is_proxied: bool = False
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """A change that the provider has not confirmed. It may have been made, in whole or in part."""
+
+    name: str
+    type: str
+    reason: str
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -50,8 +60,10 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """The zone before the changes. With an ``error``, some of them may have been made."""
+    """The zone as it was before the changes, and the changes that have failed. An ``error`` concerns the whole
+    zone, and leaves open which changes were made."""
 
     records: tuple[RecordSet, ...] = ()
     nameservers: tuple[str, ...] = ()
+    failures: tuple[Failure, ...] = ()
     error: str = ""

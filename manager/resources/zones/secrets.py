@@ -9,7 +9,7 @@ from pyswarm.common.types import Config, Secret, Service, User
 from pyswarm.common.types.zone import Zone
 from pyswarm.manager.consensus.state.references import keys_in, users_of
 from pyswarm.manager.consensus.state.view import View
-from pyswarm.manager.resources.zones.settings import read_credentials
+from pyswarm.manager.resources.zones.credentials import read_credentials
 
 
 def require_no_service(view: View, secret: Secret) -> None:

@@ -35,8 +35,8 @@ def zone_status(view: View, zone: Zone, now: datetime) -> ZoneStatus:
         names=tuple(zone.addrs),
         hosts=tuple(_host(zone, node, nodes, published, now) for node in nodes),
         checked_at=zone.checked_at,
-        error=zone.error,
-        warnings=tuple(f"{each.cause}: {each.remedy}" for each in zone_warnings(zone, nodes)),
+        error=failure_summary(zone),
+        warnings=tuple(f"{warning.cause}: {warning.remedy}" for warning in zone_warnings(zone, nodes)),
     )
 
 
@@ -46,15 +46,36 @@ def secret_name(view: View, zone: Zone) -> str:
     return split_name(secret.spec.name)[0] if secret is not None else ""
 
 
+def failure_summary(zone: Zone) -> str:
+    """Returns why the zone's records, or those of some names, cannot be updated. Empty if all are up to date."""
+    if zone.error or not zone.failures:
+        return zone.error
+    first = min(zone.failures)
+    return f"{abridged(sorted(zone.failures), 1)}: {zone.failures[first]}"
+
+
 def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
-    """The names that point elsewhere, and the hosts without an address."""
-    for name, records in zone.conflicts.items():
+    """Yields the names that bypass a proxy or point elsewhere, and the hosts without an address."""
+    for name, wildcard in zone.bypassed_wildcards.items():
         yield ZoneWarning(
-            name,
-            f"Domain {name} points elsewhere",
-            f"the name {name} has the record {records}, which is not the swarm's",
-            "remove that at your DNS provider if the swarm should serve the name",
+            f"{name}/proxy",
+            f"Domain {name} bypasses the DNS provider's proxy",
+            f"the swarm's records of {name} override the proxied wildcard {wildcard}, "
+            "so visitors reach the hosts past the provider's firewall and access rules",
+            f"turn on the proxy for the A records of {name} at your DNS provider, or, if the name should "
+            "not be proxied, remove the zone from the swarm and add it again",
         )
+    for name, records in zone.conflicts.items():
+        if records.startswith("*."):
+            cause = f"the name {name} is answered by the proxied wildcard {records}, which is not the swarm's"
+            remedy = (
+                "if visitors should reach the hosts without that wildcard, give the name a proxied A record with "
+                "a host's address at your DNS provider"
+            )
+        else:
+            cause = f"the name {name} has the record {records}, which is not the swarm's"
+            remedy = "remove that at your DNS provider if the swarm should serve the name"
+        yield ZoneWarning(name, f"Domain {name} points elsewhere", cause, remedy)
     lacking = [node for node in nodes if is_wanted(node) and not address_of(node, zone.name)]
     if names := sorted(node.description.hostname or node.id for node in lacking):
         yield ZoneWarning(
@@ -68,7 +89,7 @@ def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
 
 def _host(zone: Zone, node: Node, nodes: Collection[Node], published: Collection[str], now: datetime) -> ZoneHost:
     addr = address_of(node, zone.name)
-    gone = next((each for each in zone.withdrawals if each.addr == addr and addr not in published), None)
+    gone = None if addr in published else next((gone for gone in zone.withdrawals if gone.addr == addr), None)
     return ZoneHost(
         node_id=node.id,
         hostname=node.description.hostname,

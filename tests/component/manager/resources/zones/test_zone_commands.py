@@ -102,7 +102,7 @@ async def test_credentials_that_do_not_work_fail_the_command(world: StackWorld, 
         assert (code, said in err, SECRET in err, len(world.store.view.zones)) == (1, True, False, 0), err
 
     code, _, err = await add_zone(world, server.server, READ_ONLY_KEY)
-    assert (code, "cannot be updated: Unable to perform update: REFUSED" in err) == (1, True)
+    assert (code, f"{ZONE}: the server answered the update with REFUSED" in err) == (1, True)
     assert [each.id for each in zone_problems(world.store.view)] == [f"domain/{ZONE}/zone"]
     assert (await add_zone(world, server.server, f"hmac-sha256:swarm:{SECRET}\n"))[0] == 0
     assert (server.lookup(ZONE), list(zone_problems(world.store.view))) == ({H1}, [])
@@ -122,7 +122,7 @@ async def test_the_secret_of_a_zone_is_kept_to_admins(world: StackWorld, server:
     assert (await world.operator("DELETE", f"/pyswarm/zones/{ZONE}")).status == 403
 
 
-async def test_records_that_octodns_cannot_parse_stop_nothing(world: StackWorld, server: Bind) -> None:
+async def test_records_with_odd_bytes_and_names_stop_nothing(world: StackWorld, server: Bind) -> None:
     server.update(rf'add old.{ZONE} 60 TXT "gr\252n"', f"add xn--ls8h.{ZONE} 60 A 203.0.113.5")
     foreign = server.records()
     assert await deploy(world, "web", f"xn--a.{ZONE}") == ""

@@ -7,13 +7,16 @@ import pytest
 from msgspec.structs import replace
 from support.bind import ZONE
 from support.state_objects import add
-from support.zone_swarm import ZoneSwarm, host, zone_swarm
+from support.zone_swarm import ZoneSwarm, host, zone_objects, zone_swarm
 
+from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import NodeAvailability, NodeDescription, NodeSpec, NodeState
 from pyswarm.common.types.domain_certificate import AcmeOrder, CertifiedKey, DomainCertificate
 from pyswarm.manager.monitoring.status.zones import zone_problems
+from pyswarm.manager.resources.domains.dns_challenge import uses_dns
 from pyswarm.manager.resources.zones.hosts import ADD_AFTER_S, DROP_AFTER_S
 from pyswarm.manager.resources.zones.loop import CHECK_INTERVAL_S, CONFLICT_INTERVAL_S, KEEP_UNUSED_S
+from pyswarm.manager.resources.zones.stored import for_earlier_managers
 
 SHOP, WWW = f"shop.{ZONE}", f"www.{ZONE}"
 SPEC = host(2).spec
@@ -81,8 +84,8 @@ async def test_the_long_ttl_of_an_adopted_name_is_awaited(swarm: ZoneSwarm) -> N
 
 
 async def test_a_ttl_that_was_raised_is_lowered_again_unless_it_is_the_providers_own(swarm: ZoneSwarm) -> None:
-    for ttl_s, afterwards_s in ((3600, 60), (300, 300)):
-        swarm.put(SHOP, "A", *swarm.records[SHOP, "A"].values, ttl_s=ttl_s)
+    for is_proxied, afterwards_s in ((False, 60), (True, 300)):
+        swarm.put(SHOP, "A", *swarm.records[SHOP, "A"].values, ttl_s=300, is_proxied=is_proxied)
         await swarm.wait(CHECK_INTERVAL_S)
         assert swarm.records[SHOP, "A"].ttl_s == afterwards_s
 
@@ -215,3 +218,55 @@ async def test_a_paused_zone_is_not_even_read(swarm: ZoneSwarm) -> None:
     await swarm.remove("node", "h2")
     await swarm.wait(CHECK_INTERVAL_S)
     assert swarm.requests == []
+
+
+async def test_a_refused_name_holds_up_neither_a_host_nor_a_certificate(swarm: ZoneSwarm) -> None:
+    swarm.refused = {WWW}
+    await swarm.deploy(WWW)
+    await swarm.change("h2", spec=replace(SPEC, availability=NodeAvailability.DRAIN))
+    assert (swarm.hosts(SHOP), swarm.shown("h2").published) == ([1, 3], False)
+    assert uses_dns(swarm.store.view, DomainCertificate(id=SHOP, name=SHOP))
+    (problem,) = zone_problems(swarm.store.view)
+    assert problem.title == f"The DNS records of {WWW} cannot be updated"
+    earlier = for_earlier_managers(swarm.zone)
+    assert (format_of(earlier), earlier.error, problem.detail) == (5, f"{WWW}: quota exceeded", earlier.error)
+    swarm.refused.clear()
+    await swarm.wait(60)
+    assert (swarm.hosts(WWW), list(zone_problems(swarm.store.view))) == ([1, 3], [])
+
+
+async def test_an_address_whose_removal_is_refused_stays_the_swarms(swarm: ZoneSwarm) -> None:
+    swarm.refused = {SHOP}
+    await swarm.change("h2", spec=replace(SPEC, availability=NodeAvailability.DRAIN))
+    assert swarm.shown("h2").published
+    await swarm.remove("node", "h2")
+    swarm.refused.clear()
+    await swarm.wait(60)
+    assert (swarm.hosts(SHOP), swarm.zone.conflicts) == ([1, 3], {})
+
+
+async def test_many_refused_names_are_tried_within_hetzners_hourly_limit(swarm: ZoneSwarm) -> None:
+    swarm.refused = {f"app{number}.{ZONE}" for number in range(100)}
+    await swarm.deploy(*sorted(swarm.refused))
+    swarm.requests.clear()
+    await swarm.wait(3600)
+    assert 0 < 2 * sum(len(request.changes) for request in swarm.requests) < 3000
+
+
+@pytest.mark.parametrize("remedy", ["proxy the records", "add the zone again"])
+async def test_records_that_bypass_a_proxied_wildcard_are_reported_and_kept(swarm: ZoneSwarm, remedy: str) -> None:
+    swarm.put(f"*.{ZONE}", "A", "192.0.2.1", is_proxied=True)
+    await swarm.remove("node", "h2")
+    (problem,) = zone_problems(swarm.store.view)
+    assert problem.title == f"Domain {SHOP} bypasses the DNS provider's proxy"
+    assert (swarm.hosts(SHOP), swarm.records[SHOP, "A"].is_proxied) == ([1, 3], False)
+
+    if remedy == "proxy the records":
+        swarm.put(SHOP, "A", *swarm.records[SHOP, "A"].values, is_proxied=True)
+    else:
+        await swarm.remove("zone", ZONE)
+        await add(swarm.store, zone_objects("127.0.0.1")[1])
+    await swarm.wait(CONFLICT_INTERVAL_S)
+    assert list(zone_problems(swarm.store.view)) == []
+    await swarm.remove("node", "h3")
+    assert (swarm.hosts(SHOP), swarm.records[SHOP, "A"].is_proxied) == ([1], remedy == "proxy the records")

@@ -12,7 +12,8 @@ from pyswarm.common.types import Domain, Secret, SecretSpec, timestamp
 from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
 from pyswarm.manager.consensus.state import entry
-from pyswarm.manager.resources.zones.protocol import Request
+from pyswarm.manager.resources.zones.credentials import read_credentials
+from pyswarm.manager.resources.zones.protocol import Credentials, Request
 from pyswarm.manager.resources.zones.settings import request_for
 
 NOW = timestamp(1_700_000_000)
@@ -56,12 +57,49 @@ def test_a_primary_server_may_have_a_port(server: str, host: str, port: int) -> 
         ("cloudflare", "http://api.example.org", "token-0123456789", "https://"),
         ("hetzner", "https://ann:pw@api.example.org", "token-0123456789", "https://"),
         ("rfc2136", "ns.example.org:99999", KEY, "HOST"),
-        ("rfc2136", "ns.example.org", KEY.replace("sha256", "md5"), "no TSIG key"),
+        ("rfc2136", "ns.example.org", KEY.replace("sha256", "md5"), "algorithm .* is not supported"),
     ],
 )
 def test_wrong_settings_are_refused(provider: str, server: str, content: str, said: str) -> None:
     with pytest.raises(InvalidArgument, match=said):
         read(provider, server, content)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize(
+    ("provider", "content"),
+    [
+        ("cloudflare", f"{SECRET}\r\n"),
+        ("cloudflare", f"# für den Schwarm\r\nexport CF_API_TOKEN='{SECRET}'\r\n"),
+        ("cloudflare", f"dns_cloudflare_api_token = {SECRET}"),
+        ("hetzner", f'"{SECRET}" \r\n'),
+        ("hetzner", f"Bearer {SECRET}"),
+        ("rfc2136", KEY.replace("\n", "\r\n")),
+        ("rfc2136", f"HMAC-SHA256:swarm:{SECRET}\r\n"),
+        ("rfc2136", f"/* {KEY.replace('swarm', 'old')} */ {KEY}"),
+        ("rfc2136", f'key swarm {{ // ours\r secret "{SECRET}"; # new\r algorithm HMAC-SHA256; }};'),
+    ],
+)
+def test_a_token_or_key_is_read_however_it_was_saved(provider: str, content: str, encoding: str) -> None:
+    expected = Credentials(SECRET, "swarm", "hmac-sha256") if provider == "rfc2136" else Credentials(SECRET)
+    assert read_credentials(provider, "dns", content.encode(encoding)) == expected
+
+
+def test_two_slashes_in_a_key_begin_no_comment() -> None:
+    assert read("rfc2136", "ns", KEY.replace(SECRET, f"AA//{SECRET}")).credentials.secret == f"AA//{SECRET}"
+
+
+def test_broken_utf_16_is_named() -> None:
+    with pytest.raises(InvalidArgument, match="not valid UTF-16"):
+        read_credentials("hetzner", "dns", SECRET.encode("utf-16") + b"\n")
+
+
+def test_the_findings_about_names_have_format_6() -> None:
+    failures, bypassed = {"new.example.org": "refused"}, {"app.example.org": "*.example.org"}
+    zone = msgspec.structs.replace(ZONE, failures=failures, bypassed_wildcards=bypassed)
+    golden = Path(__file__).parents[4] / "golden" / "state" / "zone_v6.hex"
+    assert entry.decode_object("zone", msgspec.Raw(bytes.fromhex(golden.read_text()))) == zone
+    assert format_of(zone) == 6
 
 
 def test_the_encoding_has_not_changed() -> None:

@@ -1,0 +1,61 @@
+"""Reads the API token or TSIG key in a zone's secret, however an editor or a shell has saved it. Pure.
+
+Errors have nothing of the secret's content.
+"""
+
+import re
+
+from pyswarm.common.domains.dns_providers import DNS_PROVIDERS, CredentialKind
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.system.text_files import text_of
+from pyswarm.manager.resources.zones.protocol import Credentials
+
+#: Only so much of a secret is searched.
+_MAX_CHARS = 16384
+#: A token alone, in an HTTP header's form, or as the setting of an env or ini file.
+_TOKEN_LINE = re.compile(
+    r"""(?:(?:export\s+)?\w{0,64}(?:token|key)\s*=\s*|bearer\s+)?(?P<quote>["']?)(?P<token>[!-~]{8,1024}?)(?P=quote)""",
+    re.IGNORECASE | re.ASCII,
+)
+_ALGORITHMS = ("hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512")
+_NAME, _BASE64 = r"(?P<name>[\w.-]{1,253})", r"(?P<secret>[A-Za-z0-9+/]{16,1024}={0,2})"
+_ALGORITHM = r"(?P<algorithm>[\w.-]{1,64})"
+#: What ``nsupdate -y`` takes.
+_KEY_LINE = re.compile(rf"(?:{_ALGORITHM}:)?{_NAME}:{_BASE64}")
+#: What ``tsig-keygen`` writes. BIND takes the two clauses in either order.
+_KEY_STATEMENT = re.compile(
+    rf'key\s+"?{_NAME}"?\s*{{(?:\s*(?:algorithm\s+"?{_ALGORITHM}"?|secret\s+"{_BASE64}")\s*;){{2}}', re.IGNORECASE
+)
+#: A quoted string is matched too, as Base64 may contain the two slashes that begin a comment.
+_STRING_OR_COMMENT = re.compile(r'(?P<string>"[^"\n]*")|(?:#|//)[^\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
+
+
+def read_credentials(provider: str, secret: str, data: bytes) -> Credentials:
+    """Returns the credentials in the content of the secret with this name. Raises InvalidArgument."""
+    try:
+        text = text_of(data, errors="replace")[:_MAX_CHARS]
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"secret {secret} is not valid UTF-16: save its file as UTF-8") from None
+    stripped = (line.strip() for line in text.splitlines())
+    lines = [line for line in stripped if line and not line.startswith("#")]
+    if DNS_PROVIDERS[provider] is CredentialKind.TSIG_KEY:
+        return _tsig_key(secret, "\n".join(lines))
+    found = _TOKEN_LINE.fullmatch(lines[0]) if len(lines) == 1 else None
+    if found is None:
+        raise InvalidArgument(f"secret {secret} must have the provider's API token, and nothing else")
+    return Credentials(found["token"])
+
+
+def _tsig_key(secret: str, text: str) -> Credentials:
+    without_comments = _STRING_OR_COMMENT.sub(lambda found: found["string"] or " ", text)
+    key = _KEY_LINE.fullmatch(text.strip("\"'")) or _KEY_STATEMENT.search(without_comments)
+    if key is None or not key["secret"]:
+        raise InvalidArgument(
+            f"secret {secret} has no TSIG key: give it the output of tsig-keygen, or hmac-sha256:NAME:SECRET"
+        )
+    algorithm = (key["algorithm"] or "hmac-sha256").lower()
+    if algorithm not in _ALGORITHMS:
+        raise InvalidArgument(
+            f"the algorithm of the TSIG key in secret {secret} is not supported: use {', '.join(_ALGORITHMS)}"
+        )
+    return Credentials(key["secret"], key["name"], algorithm)

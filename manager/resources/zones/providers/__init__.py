@@ -1,0 +1,1 @@
+"""One module for each DNS provider. Only the child process imports them."""

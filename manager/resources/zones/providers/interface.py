@@ -1,0 +1,94 @@
+"""What a DNS provider must do, and the helpers that providers share.
+
+A provider's module has the function ``connect(request: Request) -> Provider``.
+"""
+
+import re
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple, Protocol
+
+from pyswarm.manager.resources.zones.protocol import Change, Failure, RecordSet
+
+#: The limit for one request to a provider.
+REQUEST_TIMEOUT_S = 10
+NO_SUCH_ZONE = "the provider has no such zone, or hides it from these credentials"
+_PARALLEL_REQUESTS = 4
+_ONE_QUOTED_STRING = re.compile(r'"([^"\\]*)"')
+
+
+class ZoneError(Exception):
+    """An error that every further request for the zone would meet too, such as a rate limit."""
+
+
+class ZoneContent(NamedTuple):
+    """All record sets of a zone, each with sorted values, and the names of the zone's authoritative servers."""
+
+    records: tuple[RecordSet, ...]
+    nameservers: tuple[str, ...]
+
+
+class Provider(Protocol):
+    """One zone at its provider. ``read`` is called once, before any ``write``."""
+
+    def read(self) -> ZoneContent:
+        """Returns the records of all types. Raises an exception unless the whole zone was read."""
+
+    def write(self, changes: Sequence[Change]) -> list[Failure]:
+        """Begins the changes in their order, waits until they are made, and returns those that have failed. A
+        changed record set gets the TTL ``TTL_S``, and keeps its other settings. Raises ZoneError."""
+
+
+def write_each(write_one: Callable[[Change], None], changes: Sequence[Change]) -> list[Failure]:
+    """Calls ``write_one`` for the changes, a few at a time, and returns the failures. A ZoneError is raised
+    instead, and the changes that have not begun are left out."""
+
+    def attempt(change: Change) -> Failure | None:
+        try:
+            write_one(change)
+        except ZoneError:
+            raise
+        except Exception as exc:  # noqa: BLE001 - the errors of the providers' libraries have no common base
+            return Failure(change.name, change.type, reason_of(exc))
+        return None
+
+    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
+        return [failure for failure in pool.map(attempt, changes) if failure is not None]
+
+
+def reason_of(exc: Exception) -> str:
+    """Returns the exception's message, or the name of its class if it has no message."""
+    return str(exc) or type(exc).__name__
+
+
+def value_of(record_type: str, text: str, origin: str) -> str:
+    """Converts a value from the notation of zone files to that of ``RecordSet``. A target without a trailing dot
+    is relative to ``origin``, and ``@`` is the origin itself. A plain TXT value loses its quotes."""
+    if record_type == "TXT":
+        quoted = _ONE_QUOTED_STRING.fullmatch(text)
+        return quoted[1] if quoted else text
+    if record_type in ("CNAME", "DNAME", "NS"):
+        return absolute_name(text, origin)
+    return text.lower()
+
+
+def absolute_name(name: str, origin: str) -> str:
+    """Converts a name from the notation of zone files to that of ``RecordSet``."""
+    if name == "@":
+        return origin
+    if name.endswith("."):
+        return name.lower().removesuffix(".")
+    return f"{name.lower()}.{origin}"
+
+
+def text_of_value(record_type: str, value: str) -> str:
+    """Writes an address or the answer to an ACME challenge in the notation of zone files."""
+    return f'"{value}"' if record_type == "TXT" else value
+
+
+def apex_nameservers(zone: str, records: Sequence[RecordSet]) -> tuple[str, ...]:
+    """Returns the servers that the zone's own NS records name."""
+    for record in records:
+        if (record.name, record.type) == (zone, "NS"):
+            return record.values
+    return ()

@@ -1,0 +1,84 @@
+"""What the swarm stores about a zone before and after it changes the zone's records. Pure.
+
+A value is stored before it is published, and forgotten only after its removal was confirmed. So whichever leader
+follows knows what it may remove.
+"""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from pyswarm.common.types.zone import Withdrawal, Zone
+from pyswarm.manager.resources.zones.hosts import published_addrs
+from pyswarm.manager.resources.zones.plan import Plan
+from pyswarm.manager.resources.zones.protocol import DNS_PORT, Failure, Reply, Request
+from pyswarm.manager.resources.zones.status import failure_summary
+from pyswarm.manager.resources.zones.wanted import Values, Wanted, merged
+
+
+def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
+    """Returns the zone as it is stored before the changes, any of which may fail or be the leader's last act."""
+    # The address of a host that is dropped from an adopted name is published until then.
+    adopted: Values = {}
+    for change in plan.changes:
+        if change.type == "A" and change.name in plan.addrs and change.name not in plan.conflicts:
+            adopted[change.name] = change.before
+    return replace(
+        zone,
+        addrs=merged(zone.addrs, plan.addrs, adopted),
+        challenges=merged(zone.challenges, plan.challenges),
+        originals=zone.originals | plan.originals,
+        cached_until=_cached_until(zone, plan, now),
+    )
+
+
+def after_changes(zone: Zone, wanted: Wanted, plan: Plan, failures: Sequence[Failure], now: datetime) -> Zone:
+    """Returns the zone as it is stored once all changes but the ``failures`` are made."""
+    failed = {failure.name: failure.reason for failure in failures}
+    originals = {name: addrs for name, addrs in zone.originals.items() if name in failed}
+    after = replace(
+        zone,
+        addrs=merged(plan.addrs, _not_removed(plan, failures, "A")),
+        challenges=merged(plan.challenges, _not_removed(plan, failures, "TXT")),
+        originals=originals | plan.originals,
+        conflicts=plan.conflicts,
+        bypassed_wildcards=plan.bypassed_wildcards,
+        failures=failed,
+        cached_until=_cached_until(zone, plan, now),
+        checked_at=now,
+        error="",
+    )
+    withdrawals = {withdrawal.addr: withdrawal for withdrawal in zone.withdrawals}
+    withdrawals |= {addr: Withdrawal(addr, now, after.cached_until) for addr in published_addrs(zone)}
+    absent = wanted.host_addrs - published_addrs(after)
+    withdrawn = sorted(absent.intersection(withdrawals))
+    return replace(after, withdrawals=tuple(withdrawals[addr] for addr in withdrawn))
+
+
+def for_earlier_managers(zone: Zone) -> Zone:
+    """Returns the zone without the fields that managers of 0.5 cannot store. Failures become the zone's error."""
+    return replace(zone, error=failure_summary(zone), failures={}, bypassed_wildcards={})
+
+
+def nameservers(request: Request, reply: Reply) -> tuple[tuple[str, int], ...]:
+    """Where the zone's authoritative servers listen. The host's resolver may not know those of a private zone."""
+    glue = {record.name: record.values[0] for record in reply.records if record.type == "A" and record.values}
+    hosts = {name: glue.get(name, name) for name in sorted(reply.nameservers)}
+    return tuple(
+        (host, request.port if request.server in (name, host) else DNS_PORT) for name, host in hosts.items()
+    )
+
+
+def _not_removed(plan: Plan, failures: Sequence[Failure], record_type: str) -> Values:
+    """Returns the values that the failed changes of this type should have removed, by name."""
+    failed = {failure.name for failure in failures if failure.type == record_type}
+    values: Values = {}
+    for change in plan.changes:
+        if change.type == record_type and change.name in failed:
+            values[change.name] = tuple(value for value in change.before if value not in change.after)
+    return values
+
+
+def _cached_until(zone: Zone, plan: Plan, now: datetime) -> datetime:
+    return max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s))

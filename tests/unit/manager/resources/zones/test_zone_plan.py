@@ -1,0 +1,112 @@
+"""How wildcards, aliases and a provider's proxy decide what happens to a name."""
+
+import pytest
+
+from pyswarm.common.types.zone import Zone
+from pyswarm.manager.resources.zones.plan import Plan, plan_changes
+from pyswarm.manager.resources.zones.protocol import Change, RecordSet
+from pyswarm.manager.resources.zones.wanted import Wanted
+
+ZONE = "example.org"
+APP, WILDCARD = f"app.{ZONE}", f"*.{ZONE}"
+H1, H2 = HOSTS = ("192.0.2.1", "192.0.2.2")
+ELSEWHERE, TUNNEL = "203.0.113.9", "id.cfargotunnel.com"
+
+
+def plain(name: str, record_type: str, *values: str) -> RecordSet:
+    return RecordSet(name, record_type, values)
+
+
+def proxied(name: str, record_type: str, *values: str) -> RecordSet:
+    return RecordSet(name, record_type, values, 300, is_proxied=True)
+
+
+def plan_for(names: list[str], *records: RecordSet, created: tuple[str, ...] = ()) -> Plan:
+    zone = Zone(id=ZONE, name=ZONE, addrs=dict.fromkeys(created, HOSTS))
+    return plan_changes(zone, Wanted(frozenset(names), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records)
+
+
+@pytest.mark.parametrize("name", [APP, f"a.b.{ZONE}", f"*.{APP}"])
+@pytest.mark.parametrize(
+    "records",
+    [
+        [proxied(WILDCARD, "A", H1)],
+        [proxied(WILDCARD, "CNAME", ZONE), plain(ZONE, "A", H1)],
+        [plain(WILDCARD, "CNAME", ZONE), proxied(ZONE, "A", H1)],
+    ],
+)
+def test_a_name_under_a_proxied_wildcard_of_the_hosts_gets_proxied_records(
+    name: str, records: list[RecordSet]
+) -> None:
+    plan = plan_for([name], *records)
+    assert (plan.changes, plan.conflicts) == ([Change(name, "A", (), HOSTS, is_proxied=True)], {})
+
+
+@pytest.mark.parametrize(("record_type", "value"), [("A", ELSEWHERE), ("AAAA", "100::"), ("CNAME", TUNNEL)])
+def test_a_name_that_a_proxied_wildcard_sends_elsewhere_is_left_alone(record_type: str, value: str) -> None:
+    plan = plan_for([APP], proxied(WILDCARD, record_type, value))
+    assert (plan.changes, plan.conflicts) == ([], {APP: f"{WILDCARD} {record_type} {value}"})
+
+
+def test_a_name_that_the_proxied_wildcard_does_not_reach_gets_proxied_records() -> None:
+    plan = plan_for([APP], proxied(WILDCARD, "CNAME", TUNNEL), plain(APP, "TXT", "verification"))
+    assert (plan.changes, plan.conflicts) == ([Change(APP, "A", (), HOSTS, is_proxied=True)], {})
+
+
+@pytest.mark.parametrize(
+    ("name", "records"),
+    [
+        (APP, [plain(WILDCARD, "A", ELSEWHERE)]),
+        (APP, [plain(WILDCARD, "CNAME", "parking.example.net")]),
+        (ZONE, [proxied(WILDCARD, "A", H1)]),
+        (f"a.{APP}", [proxied(WILDCARD, "A", H1), plain(f"*.{APP}", "A", H1)]),
+    ],
+)
+def test_other_wildcards_block_nothing(name: str, records: list[RecordSet]) -> None:
+    plan = plan_for([name], *records)
+    assert (plan.changes, plan.conflicts) == ([Change(name, "A", (), HOSTS)], {})
+
+
+@pytest.mark.parametrize("is_proxied", [False, True])
+def test_the_users_own_record_keeps_its_setting(is_proxied: bool) -> None:
+    plan = plan_for([APP], proxied(WILDCARD, "CNAME", TUNNEL), RecordSet(APP, "A", (H1,), is_proxied=is_proxied))
+    assert (plan.changes, plan.bypassed_wildcards) == ([Change(APP, "A", (H1,), HOSTS, is_proxied)], {})
+
+
+def test_a_proxied_record_is_not_changed_for_its_ttl() -> None:
+    assert plan_for([APP], proxied(APP, "A", *HOSTS)).changes == []
+
+
+def test_the_swarms_unproxied_records_are_reported_and_no_example_for_new_names() -> None:
+    created = (APP, f"*.{APP}")
+    records = [plain(name, "A", *HOSTS) for name in created]
+    plan = plan_for([*created, f"new.{APP}"], proxied(WILDCARD, "A", H1), *records, created=created)
+    assert plan.bypassed_wildcards == dict.fromkeys(created, WILDCARD)
+    assert plan.changes == [Change(f"new.{APP}", "A", (), HOSTS, is_proxied=True)]
+
+
+def test_a_name_that_the_wildcard_never_reached_bypasses_nothing() -> None:
+    records = proxied(WILDCARD, "A", H1), plain(APP, "A", *HOSTS), plain(APP, "MX", "10 mail")
+    assert plan_for([APP], *records, created=(APP,)).bypassed_wildcards == {}
+
+
+@pytest.mark.parametrize(
+    ("aliases", "is_conflict"),
+    [
+        ({APP: f"web.{ZONE}", f"web.{ZONE}": ZONE}, False),
+        ({APP: f"any.{ZONE}", WILDCARD: ZONE}, False),
+        ({APP: f"ann.shops.{ZONE}"}, False),
+        ({APP: f"web.{ZONE}", f"web.{ZONE}": "example.net"}, True),
+        ({APP: f"web.{ZONE}", f"web.{ZONE}": APP}, True),
+        ({APP: f"missing.{ZONE}"}, True),
+    ],
+)
+def test_an_alias_is_followed_to_its_end(aliases: dict[str, str], is_conflict: bool) -> None:
+    records = [plain(name, "CNAME", target) for name, target in aliases.items()]
+    plan = plan_for([ZONE, APP, f"*.shops.{ZONE}"], *records)
+    assert (APP in plan.conflicts, APP in plan.addrs) == (is_conflict, False)
+
+
+def test_the_alias_of_a_subtree_covers_only_the_names_below_it() -> None:
+    plan = plan_for([APP, f"a.{APP}"], plain(APP, "DNAME", "example.net"))
+    assert (list(plan.addrs), plan.conflicts) == ([APP], {f"a.{APP}": "DNAME example.net"})
