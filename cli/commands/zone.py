@@ -67,7 +67,7 @@ def add(client: Client, name: str, provider: str, secret: str, server: str) -> N
 def _when_checked(client: Client, name: str) -> Any:
     deadline_s = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline_s:
-        found = next((each for each in client.get(_PATH) if each["Name"] == name), None)
+        found = next((listed for listed in client.get(_PATH) if listed["Name"] == name), None)
         if found is None:
             raise CliError(f"zone {name} was removed meanwhile")
         if found["CheckedAt"]:
@@ -85,9 +85,9 @@ def ls(client: Client, form: str | None, quiet: bool) -> None:
     """List DNS zones, with the hosts that their records name."""
     zones = client.get(_PATH)
     if quiet:
-        emit_lines([each["Name"] for each in zones])
+        emit_lines([listed["Name"] for listed in zones])
     else:
-        list_rows([_row(each) for each in zones], _COLUMNS, form, tuple(_COLUMNS))
+        list_rows([_row(listed) for listed in zones], _COLUMNS, form, tuple(_COLUMNS))
 
 
 def _row(found: Any) -> Row:
