@@ -2,19 +2,21 @@
 
 from collections.abc import Iterator
 
+from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.text import abridged
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, command, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.zones.status import failure_summary, secret_name, zone_warnings
 
 
 def zone_problems(view: View) -> Iterator[Problem]:
-    """A user who is limited to stacks has no zones in ``view``."""
+    """Yields the problems of all zones. A user who is limited to stacks has no zones in ``view``."""
     for zone in view.zones.values():
         if zone.is_paused:
-            options = ["--provider", zone.spec.provider, "--secret", secret_name(view, zone)]
-            options += ["--server", zone.spec.server] if zone.spec.server else []
+            options = [option("--provider", zone.spec.provider), option("--secret", secret_name(view, zone))]
+            if zone.spec.server:
+                options.append(option("--server", zone.spec.server))
             yield Problem(
                 id=f"domain/{zone.name}/zone",
                 severity=Severity.WARNING,
@@ -23,10 +25,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 title=f"The DNS records of {zone.name} are not updated after a restore",
                 cause="They still name the hosts of the original swarm, which may be running.",
                 remedy="If this swarm replaces the original one, add the zone again.",
-                commands=(command("domain", "zone", "add", zone.name, *options),),
+                commands=(command_line("pyswarm domain zone add", zone.name, *options),),
             )
         elif zone.error:
-            replace_secret = command("secret", "update", secret_name(view, zone), "FILE")
+            replace_secret = quoted_command("pyswarm secret update", secret_name(view, zone), "FILE")
             yield Problem(
                 id=f"domain/{zone.name}/zone",
                 severity=Severity.WARNING,
@@ -36,7 +38,7 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 cause="New names get no records, and a dead host keeps them.",
                 detail=zone.error,
                 remedy="Check that the managers reach the provider, and that the credentials may change the zone. "
-                f"'{replace_secret}' replaces them. The swarm tries again every minute.",
+                f"{replace_secret} replaces them. The swarm tries again every minute.",
             )
         elif zone.failures:
             yield Problem(

@@ -5,6 +5,7 @@ from datetime import datetime
 from math import ceil
 from typing import NamedTuple
 
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import DNS_LABEL, PUBLIC_ADDR_LABEL
 from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.text import abridged
@@ -78,11 +79,12 @@ def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
         yield ZoneWarning(name, f"Domain {name} points elsewhere", cause, remedy)
     lacking = [node for node in nodes if is_wanted(node) and not address_of(node, zone.name)]
     if names := sorted(node.description.hostname or node.id for node in lacking):
+        label = option("--label-add", f"{PUBLIC_ADDR_LABEL}=ADDRESS")
         yield ZoneWarning(
             "hosts",
             f"Zone {zone.name} lacks some hosts",
             f"no public IPv4 address is known of {abridged(names)}",
-            f"give it with 'pyswarm node update --label-add {PUBLIC_ADDR_LABEL}=ADDRESS {names[0]}', "
+            f"give it with {quoted_command('pyswarm node update', label, names[0])}, "
             f"or keep the host out with the label {DNS_LABEL}=false",
         )
 
