@@ -11,6 +11,7 @@ from pyswarm.common.docker.secret_versions import split_name
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node
 from pyswarm.common.types.zone import Zone, ZoneHost, ZoneStatus
+from pyswarm.manager.consensus.state.naming import name_of, node_ref
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.zones.hosts import address_of, is_last, is_wanted, published_addrs
 
@@ -80,11 +81,12 @@ def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
     lacking = [node for node in nodes if is_wanted(node) and not address_of(node, zone.name)]
     if names := sorted(node.description.hostname or node.id for node in lacking):
         label = option("--label-add", f"{PUBLIC_ADDR_LABEL}=ADDRESS")
+        first_ref = node_ref(min(lacking, key=name_of), nodes)
         yield ZoneWarning(
             "hosts",
             f"Zone {zone.name} lacks some hosts",
             f"no public IPv4 address is known of {abridged(names)}",
-            f"give it with {quoted_command('pyswarm node update', label, names[0])}, "
+            f"give it with {quoted_command('pyswarm node update', label, first_ref)}, "
             f"or keep the host out with the label {DNS_LABEL}=false",
         )
 

@@ -18,7 +18,6 @@ EXEMPT_FILES = {
     "cli/commands/backup/commands.py": "not converted yet",
     "cli/deploy/project_data/restore.py": "not converted yet",
     "manager/monitoring/status/unsent.py": "not converted yet",
-    "manager/resources/zones/status.py": "not converted yet",
     "manager/volume_data/projects/restore.py": "not converted yet",
     "cli/commands/compose/group.py": "the output of 'compose version'",
     "cli/main.py": "the path of a command, which has no values",
