@@ -27,7 +27,7 @@ x-idle: &idle
     - -c
     - >-
       trap "exit 0" TERM; [ -z "$$BROKEN" ] || exit 3;
-      echo order taken; echo "<b>database</b> is slow" >&2; sleep 3600 & wait
+      httpd -p 80; echo order taken; echo "<b>database</b> is slow" >&2; sleep 3600 & wait
 services:
   web:
     <<: *idle

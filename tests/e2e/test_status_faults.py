@@ -219,7 +219,7 @@ def test_a_failed_certificate(operator: Operator, tmp_path: Path) -> None:
         ca.resolve(name, Outside(lab).addr)
         acme = (f"--acme-directory={ca.directory_url}", f"--acme-ca={ca.ca_file}")
         operator.pyswarm("swarm", "update", "--acme-email=admin@example.org", *acme)
-        operator.update("shop_web", f"--label-add=pyswarm.domain={name}")
+        operator.update("shop_web", f"--label-add=pyswarm.domain={name}", "--domain-port=8000")
         commands = operator.sees(
             "failed-certificate",
             f"Domain {name} has no valid certificate",
