@@ -37,8 +37,8 @@ _NOBODY = "nobody is told when something breaks: add a target with 'pyswarm noti
 def add(client: Client, name: str, url: str) -> None:
     """Send the swarm's problems to a URL.
 
-    Any URL of Apprise works, and http:// and https:// get JSON. With "-" the URL is read from STDIN, which keeps
-    it out of the shell's history. It is never shown again; add the name again to change it.
+    Give a URL of Apprise, or an http:// or https:// URL to get JSON. With "-" the URL is read from STDIN, which
+    keeps it out of the shell's history. It is never shown again; add the name again to change it.
     """
     add_target(client, name, given_url(name, url))
     emit(f"Added {name}. To try it, run: {command_line('pyswarm notify test', name)}")

@@ -15,7 +15,11 @@ from pyswarm.common.types.status import Severity
 HEARTBEAT = "heartbeat"
 MAX_SILENCE_S = 24 * 3600
 #: Beyond this, the oldest undelivered notifications are dropped.
-MAX_QUEUED = 100
+MAX_QUEUED = 200
+#: A target's error begins with this after a message that is not sent again. Later deliveries do not end such an
+#: error, as they do not bring that message.
+GIVEN_UP = "a message was given up"
+GIVEN_UP_SHOWN_FOR = timedelta(days=1)
 MAX_URL_CHARS = 4096
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 _URL = re.compile(r"[a-zA-Z0-9]+://[^\x00-\x1f\x7f]*")
@@ -26,7 +30,7 @@ class NotifyTarget(Object, frozen=True):
 
     name: str
     url: str = ""
-    #: Set while deliveries keep failing, with a reason that has no part of the URL.
+    #: Set while deliveries keep failing or after a message was given up. The error has no part of the URL.
     failing_since: datetime | None = None
     error: str = ""
 
@@ -34,6 +38,11 @@ class NotifyTarget(Object, frozen=True):
     def scheme(self) -> str:
         """The URL's scheme, in lower case."""
         return self.url.partition("://")[0].lower()
+
+    @property
+    def has_lost_message(self) -> bool:
+        """Whether the target's error is about a message that was given up."""
+        return self.error.startswith(GIVEN_UP)
 
     def __repr__(self) -> str:
         return f"NotifyTarget(name={self.name!r})"
@@ -142,6 +151,18 @@ class Notifications(Object, frozen=True):
             for each in self.targets
         )
         return replace(self, targets=tuple(targets))
+
+    def with_lost_message(self, target: NotifyTarget, reason: str, now: datetime) -> Self:
+        """Records that a message to a target was given up just now."""
+        return self.with_result(target, "", now).with_result(target, f"{GIVEN_UP}: {reason}", now)
+
+    def without_old_losses(self, now: datetime) -> Self:
+        """Ends the errors about messages that were given up long ago."""
+        changed = self
+        for target in self.targets:
+            if target.has_lost_message and abs(now - (target.failing_since or now)) >= GIVEN_UP_SHOWN_FOR:
+                changed = changed.with_result(target, "", now)
+        return changed
 
 
 def _lasts(silent_until: datetime, now: datetime) -> bool:

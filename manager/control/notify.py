@@ -23,9 +23,9 @@ from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.control.handler_table import Context, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import object_reply
-from pyswarm.manager.monitoring.notify.child import Order
 from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
 from pyswarm.manager.monitoring.notify.loop import change, stored_in
+from pyswarm.manager.monitoring.notify.protocol import Order
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -56,7 +56,7 @@ class NotifyControl:
         new = NotifyTarget(name=check_name(request.name), url=request.url)
         check_url(new.name, new.url)
         await self._store.require_readers(features.NOTIFICATIONS)
-        if error := await deliver(Order("check", new.url)):
+        if error := (await deliver(Order("check", new.url))).error:
             raise InvalidArgument(f"cannot add {new.name}: {error}")
 
         def added(stored: Notifications) -> Notifications:
@@ -88,8 +88,9 @@ class NotifyControl:
         target, now = _find(stored_in(self._store.view), request.name), timestamp(self._clock.now())
         title = f"Notifications to {target.name} work"
         test = Notification(event="test", id="test", severity=Severity.WARNING, time=now, title=title)
-        if error := await deliver(order_for(target, [test], self._store.view, self._node_id)):
-            raise FailedPrecondition(f"cannot deliver to {target.name}: {error}")
+        outcome = await deliver(order_for(target, [test], self._store.view, self._node_id))
+        if outcome.error:
+            raise FailedPrecondition(f"cannot deliver to {target.name}: {outcome.error}")
         await change(self._store, lambda stored: stored.with_result(target, "", now))
         return pb.Empty()
 

@@ -3,8 +3,6 @@
 No target sends a request.
 """
 
-import logging
-
 from support.bind import KEY, SECRET
 
 from fuzz.target import Target, texts
@@ -13,7 +11,8 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types import Secret, SecretSpec
 from pyswarm.common.types.notify import check_url
 from pyswarm.common.types.zone import ZoneSpec
-from pyswarm.manager.monitoring.notify.child import Order, carry_out
+from pyswarm.manager.monitoring.notify.child import carry_out
+from pyswarm.manager.monitoring.notify.protocol import Order
 from pyswarm.manager.resources.zones.credentials import read_credentials
 from pyswarm.manager.resources.zones.settings import request_for
 
@@ -59,11 +58,7 @@ def check_notification_url(data: bytes) -> None:
     """Checks a URL as ``notify add`` does."""
     url = data.decode(errors="replace")
     check_url("ops", url)
-    try:
-        assert PASSWORD not in carry_out(Order("check", url))
-    finally:
-        # The check adds a handler, as it is made for a process that ends afterwards.
-        logging.getLogger("apprise").handlers.clear()
+    assert PASSWORD not in carry_out(Order("check", url)).error
 
 
 TARGETS: dict[str, Target] = {

@@ -19,6 +19,7 @@ PACKAGES = {
     "docker-compose": "docker-compose=5",
     "garage": "garage=2",
     "minio": "minio-server=2025",
+    "ntfy": "ntfy=2",
     "rclone": "rclone=1",
     "restic": "restic=0",
     "traefik": "traefik=3",

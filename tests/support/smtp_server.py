@@ -11,6 +11,7 @@ from typing import Any
 from aiosmtpd.controller import Controller
 
 Mail = dict[str, str]
+_POSTFIX_LIMIT_BYTES = 10_240_000
 
 
 class _Handler:
@@ -30,8 +31,12 @@ def mail_url(port: int, to: str = "ops@example.org", addr: str = "127.0.0.1") ->
 
 
 @contextmanager
-def smtp_server(port: int, receive: Callable[[Mail], None], addr: str = "127.0.0.1") -> Iterator[None]:
-    controller = Controller(_Handler(receive), addr, port, server_hostname="mail.test", ready_timeout=60)
+def smtp_server(
+    port: int, receive: Callable[[Mail], None], addr: str = "127.0.0.1", limit_bytes: int = _POSTFIX_LIMIT_BYTES
+) -> Iterator[None]:
+    controller = Controller(
+        _Handler(receive), addr, port, server_hostname="mail.test", ready_timeout=60, data_size_limit=limit_bytes
+    )
     controller.start()
     try:
         yield

@@ -1,6 +1,6 @@
 """Decides which problems are announced, and which are over. Pure."""
 
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
@@ -10,6 +10,7 @@ from pyswarm.common.types import NodeState
 from pyswarm.common.types.notify import Alert, Notification, Notifications
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state.view import View
+from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.volume_data.roles.nodes import standby_id
@@ -21,6 +22,8 @@ GROUP_AFTER_S = 30.0
 #: A problem that returns within ``FLAP_WINDOW`` is flapping, and must be gone for longer.
 FLAP_WINDOW = timedelta(days=1)
 RESOLVE_FLAPPING_AFTER_S = 3600.0
+#: A volume that was recovered from a removed node shows its problems again only when its first copies fail.
+RESOLVE_RECOVERED_AFTER_S = 900.0
 #: A new leader may take this long to learn of problems that only nodes know.
 TAKEOVER_S = 120.0
 MAX_ALERTS = 200
@@ -40,6 +43,8 @@ class Timers:
     absent: Mapping[str, float] = field(default_factory=dict)
     #: The problems that the silence of a reboot holds back. Their time begins when the silence ends.
     held_back: Set[str] = frozenset()
+    #: The problems that the status has listed, under this ID or with the same title under another one.
+    listed: Set[str] = frozenset()
 
 
 def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Timers:
@@ -53,20 +58,21 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
         for key, problem in problems.items()
         if key not in held_back and not _follows_from(lost, problem, view)
     }
-    affected = {name for each in status.problems for name in each.affected}
-    gone = (
+    # The IDs of volumes and nodes change when a restored swarm gets new hosts, but their problems stay.
+    titles = {problem.title for problem in status.problems}
+    listed = {*problems, *(alert.id for alert in stored.alerts if alert.title in titles)}
+    gone = [
         alert.id
         for alert in stored.alerts
-        if alert.resolved_at is None
-        and alert.id not in problems
-        and not (status.omitted or alert.service in affected or unready.intersection(alert.node_ids))
-    )
+        if alert.resolved_at is None and alert.id not in listed and not may_be_hidden(alert, status, view)
+    ]
     return Timers(
         timers.began_s,
         {key: timers.present.get(key, now_s) for key in own},
         {key: timers.errors.get(key, now_s) for key, each in own.items() if each.severity is Severity.ERROR},
         {key: timers.absent.get(key, now_s) for key in gone},
         held_back,
+        listed,
     )
 
 
@@ -81,13 +87,40 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
             alerts[key] = _alert(key, problems[key], alerts.pop(key, None), view)
             told.append(_announcement(alerts[key], problems[key], now))
     for key, since_s in timers.absent.items():
-        if (alert := alerts.get(key)) is not None and now_s - timers.began_s >= TAKEOVER_S:
-            wait_s = RESOLVE_FLAPPING_AFTER_S if alert.is_flapping else RESOLVE_AFTER_S
-            if now_s - since_s >= wait_s:
-                alerts[key] = replace(alert, resolved_at=now)
-                told.append(_resolution(alert, view, now))
-    kept = sorted(alerts.values(), key=lambda each: each.resolved_at is None)[-MAX_ALERTS:]
-    return replace(stored, alerts=tuple(kept)).with_queued(told)
+        alert = alerts.get(key)
+        if alert is None or now_s - timers.began_s < TAKEOVER_S:
+            continue
+        if now_s - since_s >= _resolve_after_s(alert, view):
+            alerts[key] = replace(alert, resolved_at=now)
+            told.append(_resolution(alert, view, now))
+    # The alerts of listed problems are forgotten last, as these problems would be announced again.
+    kept = sorted(alerts.values(), key=lambda alert: (alert.resolved_at is None, alert.id in problems))
+    return replace(stored, alerts=tuple(kept[-MAX_ALERTS:])).with_queued(told)
+
+
+def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> list[Notification]:
+    """Returns the queued notifications that may be sent now, given the IDs of the alerts that the status lists.
+
+    A resolution may have waited for a long time, even in a backup of the swarm. If its problem is back, or no
+    status was seen yet, it waits until the problem is gone or announced again.
+    """
+    latest = {notification.id: notification for notification in queued}
+    found = []
+    for notification in queued:
+        may_be_back = listed_ids is None or notification.id in listed_ids
+        if not (may_be_back and notification.event == "resolved" and latest[notification.id] is notification):
+            found.append(notification)
+    return found
+
+
+def _resolve_after_s(alert: Alert, view: View) -> float:
+    """Returns for how long the problem of an alert must be gone."""
+    if alert.is_flapping:
+        return RESOLVE_FLAPPING_AFTER_S
+    is_about_data = alert.id.startswith(("volume/", "backup/"))
+    if is_about_data and any(node_id not in view.nodes for node_id in alert.node_ids):
+        return RESOLVE_RECOVERED_AFTER_S
+    return RESOLVE_AFTER_S
 
 
 def _by_alert(status: SwarmStatus) -> dict[str, Problem]:

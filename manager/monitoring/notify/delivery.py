@@ -10,26 +10,27 @@ from pyswarm.common.types.notify import HEARTBEAT, Notification, NotifyTarget
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
+from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, Order, Outcome, Result
 from pyswarm.manager.monitoring.status.wording import node_name
 
-TIMEOUT_S = 25.0
+TIMEOUT_S = CHILD_TIMEOUT_S + 5.0
 
-#: Carries out an order, and returns why it has failed; empty if it has not.
-Deliver = Callable[[child.Order], Awaitable[str]]
+#: Carries out an order, and returns how it has ended.
+Deliver = Callable[[Order], Awaitable[Outcome]]
 
 
-async def deliver(order: child.Order) -> str:
+async def deliver(order: Order) -> Outcome:
     """Implements ``Deliver``."""
     try:
-        return await call_child(child.__name__, order, str, timeout_s=TIMEOUT_S)
+        return await call_child(child.__name__, order, Outcome, timeout_s=TIMEOUT_S)
     except Unavailable as exc:
-        return str(exc)
+        return Outcome(Result.FAILED, str(exc))
 
 
-def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> child.Order:
+def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> Order:
     """The order that sends notifications to a target as one message, or calls the heartbeat URL."""
     if target.name == HEARTBEAT:
-        return child.Order("ping", target.url)
+        return Order("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
     message = message_of(told, swarm_id, node_name(node) if node is not None else sender_id)
-    return child.Order("send", target.url, msgspec.json.encode(message))
+    return Order("send", target.url, msgspec.json.encode(message))

@@ -6,7 +6,7 @@ store nothing: it keeps the one alert about that in memory.
 
 import asyncio
 import math
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Set
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,11 +18,12 @@ from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import timestamp
-from pyswarm.common.types.notify import HEARTBEAT, Notifications, NotifyTarget
+from pyswarm.common.types.notify import HEARTBEAT, Notification, Notifications, NotifyTarget
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
+from pyswarm.manager.monitoring.notify.protocol import Outcome, Result
 from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
@@ -41,6 +42,8 @@ class _Attempts:
     due_s: float = -math.inf
     failures: int = 0
     backoff: Backoff = field(default_factory=lambda: Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S))
+    #: What must not be sent again, although the store has not yet taken it out of the queue.
+    finished: set[Notification] = field(default_factory=set)
 
 
 def stored_in(view: View) -> Notifications:
@@ -84,6 +87,8 @@ class Notifier:
         #: By the name and URL of the target.
         self._attempts: dict[tuple[str, str], _Attempts] = {}
         self._timers: alerts.Timers | None = None
+        #: The IDs of the alerts that this leader's last status has listed. None until it has seen a status.
+        self._listed_ids: Set[str] | None = None
         self._local, self._local_timers = Notifications(), alerts.Timers(-math.inf)
 
     async def run(self) -> None:
@@ -118,6 +123,7 @@ class Notifier:
     async def _watch_status(self) -> None:
         earlier, self._timers = self._timers, None
         if not self._raft.is_leader or not stored_in(self._store.view).receivers:
+            self._listed_ids = None
             return
         await self._raft.read_barrier()
         status, now_s = await self._status.without_logs(), self._clock.monotonic()
@@ -125,7 +131,12 @@ class Notifier:
         timers = self._timers = alerts.observe(
             earlier or alerts.Timers(now_s), stored_in(view), status, view, now_s
         )
-        await change(self._store, lambda stored: alerts.decide(timers, stored, status, self._store.view, now_s))
+        self._listed_ids = timers.listed
+
+        def decided(stored: Notifications) -> Notifications:
+            return alerts.decide(timers, stored, status, self._store.view, now_s).without_old_losses(status.time)
+
+        await change(self._store, decided)
         self._start_sending()
 
     async def _watch_quorum(self) -> None:
@@ -160,8 +171,8 @@ class Notifier:
                 await self._raft.read_barrier()
                 # Rounds end a little after their time, which must not put off the call by another one.
                 self._attempts_of(target).due_s = self._clock.monotonic() + HEARTBEAT_S - ROUND_S / 2
-                error = await self._deliver(order_for(target, (), self._store.view, self._node_id))
-                await self._record(target, error, lambda stored: stored)
+                outcome = await self._deliver(order_for(target, (), self._store.view, self._node_id))
+                await self._record(target, outcome)
 
     async def _send_all(self) -> None:
         """One child at a time, for its memory. Targets that work come first."""
@@ -173,35 +184,48 @@ class Notifier:
                 await self._send(target)
 
     async def _send(self, target: NotifyTarget) -> None:
-        local = self._local.queued_for(target.name)
-        queued = stored_in(self._store.view).queued_for(target.name) if self._raft.is_leader else []
+        """Sends all that is queued for a target as one message."""
+        attempts = self._attempts_of(target)
+        local, queued = self._local.queued_for(target.name), []
+        if self._raft.is_leader:
+            waiting = stored_in(self._store.view).queued_for(target.name)
+            attempts.finished.intersection_update(waiting)
+            unsent = [notification for notification in waiting if notification not in attempts.finished]
+            queued = alerts.deliverable(unsent, self._listed_ids)
         if not local and not queued:
+            if attempts.finished and self._raft.is_leader:
+                await change(self._store, lambda stored: stored.without_queued(target.name, attempts.finished))
             return
         if queued:
             await self._raft.read_barrier()
-        error = await self._deliver(order_for(target, [*local, *queued], self._store.view, self._node_id))
-        attempts = self._attempts_of(target)
-        # Also after a success, so that a store that cannot record it does not cause a flood.
-        attempts.due_s = self._clock.monotonic() + attempts.backoff.next_s()
-        if not error:
+        outcome = await self._deliver(order_for(target, [*local, *queued], self._store.view, self._node_id))
+        if outcome.result is Result.FAILED:
+            attempts.due_s = self._clock.monotonic() + attempts.backoff.next_s()
+        else:
+            attempts.backoff.reset()
+            attempts.finished.update(queued)
             self._local = self._local.without_queued(target.name, local)
-        await self._record(target, error, lambda stored: stored.without_queued(target.name, queued))
-        if not error:
-            self._attempts.pop((target.name, target.url), None)
+        await self._record(target, outcome)
 
-    async def _record(
-        self, target: NotifyTarget, error: str, on_success: Callable[[Notifications], Notifications]
-    ) -> None:
+    async def _record(self, target: NotifyTarget, outcome: Outcome) -> None:
+        """Counts a target's failures. The leader also stores its state, and what has left its queue."""
         attempts, now = self._attempts_of(target), timestamp(self._clock.now())
-        attempts.failures = attempts.failures + 1 if error else 0
-        if error:
-            log.warning("cannot deliver a notification", target=target.name, reason=error)
-        if not self._raft.is_leader:
-            return
-        if not error:
-            await change(self._store, lambda stored: on_success(stored).with_result(target, "", now))
-        elif attempts.failures >= FAILURES_SHOWN:
-            await change(self._store, lambda stored: stored.with_result(target, error, now))
+        attempts.failures = attempts.failures + 1 if outcome.result is Result.FAILED else 0
+        if outcome.error:
+            log.warning("cannot deliver a notification", target=target.name, reason=outcome.error)
+
+        def recorded(stored: Notifications) -> Notifications:
+            stored = stored.without_queued(target.name, attempts.finished)
+            if outcome.result is Result.GIVEN_UP:
+                return stored.with_lost_message(target, outcome.error, now)
+            if attempts.failures >= FAILURES_SHOWN:
+                return stored.with_result(target, outcome.error, now)
+            if outcome.result is Result.DONE and not target.has_lost_message:
+                return stored.with_result(target, "", now)
+            return stored
+
+        if self._raft.is_leader:
+            await change(self._store, recorded)
 
     def _attempts_of(self, target: NotifyTarget) -> _Attempts:
         return self._attempts.setdefault((target.name, target.url), _Attempts())

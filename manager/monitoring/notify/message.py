@@ -1,18 +1,34 @@
-"""Puts notifications into one message. Pure."""
+"""Puts notifications into one message, and summarises its text to fit a service. Pure.
 
-from collections.abc import Sequence
+- The text has the latest state of each problem, the worst first.
+- If the whole text does not fit, the less important notifications shrink to their headings, and then to a count.
+- Only the text is summarised. ``Message.notifications`` keeps every entry, the oldest first.
+"""
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Callable, Sequence
 from typing import Literal
+
+from msgspec.structs import replace
 
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types import Object
 from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.status import Severity
 
+TITLE_PREFIX = "[pyswarm] "
+#: The limit of the text in the JSON that plain URLs get.
+MAX_JSON_TEXT_BYTES = 4000
 _LEVELS: tuple[Literal["error", "warning", "info"], ...] = ("error", "warning", "info")
+_SEE_THE_REST = "Run 'pyswarm status' for the rest."
+
+#: Returns whether a service takes a text.
+Fits = Callable[[str], bool]
 
 
 class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """The JSON that plain URLs get: docs/reference/notifications.md. Apprise gets the title and the text."""
+    """The JSON that plain URLs get: docs/reference/notifications.md. Other services get a title and a text."""
 
     swarm_id: str
     sender: str
@@ -23,29 +39,101 @@ class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 def message_of(notifications: Sequence[Notification], swarm_id: str, sender: str) -> Message:
-    """The title is that of the worst notification that no later one has resolved. ``sender`` is a host name."""
-    worst = min({each.id: each for each in notifications}.values(), key=_rank)
-    more = f" (and {len(notifications) - 1} more)" if len(notifications) > 1 else ""
-    footer = f"Sent by manager {escaped(sender)}."
-    if any(each.event == "problem" for each in notifications):
-        footer += " 'pyswarm status' shows the cause."
+    """Returns the message for notifications, given the oldest first. ``sender`` is a host name."""
+    worst, *others = current(notifications)
+    more = f" (and {len(others)} more)" if others else ""
     return Message(
         swarm_id=swarm_id,
         sender=sender,
         level=_LEVELS[_rank(worst)],
-        title=f"[pyswarm] {escaped(_heading(worst))}{more}",
-        text="\n\n".join([*map(_paragraph, notifications), footer]),
+        title=f"{TITLE_PREFIX}{_heading(worst)}{more}",
+        text=fitted_text(notifications, sender, lambda text: len(text.encode()) <= MAX_JSON_TEXT_BYTES),
         notifications=tuple(notifications),
     )
+
+
+def current(notifications: Sequence[Notification]) -> list[Notification]:
+    """Returns the notifications that no later one about the same problem has replaced, the worst first."""
+    latest: dict[str | int, Notification] = {}
+    for position, notification in enumerate(notifications):
+        is_about_problem = notification.event in ("problem", "resolved")
+        latest[notification.id if is_about_problem else position] = notification
+    return sorted(latest.values(), key=_rank)
+
+
+def fitted_text(notifications: Sequence[Notification], sender: str, fits: Fits) -> str:
+    """Returns the most detailed text that fits."""
+    ordered = current(notifications)
+    total, worst_heading = len(ordered), _heading(ordered[0])
+    # Each form makes a text that grows with its number. The forms are tried in turn.
+    forms: tuple[tuple[Callable[[int], str], int], ...] = (
+        (lambda in_full: _text(ordered, sender, in_full=in_full, listed=total), total),
+        (lambda listed: _text(ordered, sender, in_full=1, listed=listed), total),
+        (lambda listed: _text(ordered, sender, in_full=0, listed=listed), total),
+        (lambda chars: _short_text(worst_heading, chars, total - 1), len(worst_heading)),
+    )
+    for form, highest in forms:
+        if text := _longest_fitting(form, highest, fits):
+            return text
+    return _SEE_THE_REST
+
+
+def reduced(message: Message) -> Message:
+    """Returns the message with only counts as its text, for a service that has refused it. It quotes no name, as
+    a filter may have objected to one. Each entry keeps its event, ID, severity and time."""
+    counts = Counter(_label(notification) for notification in current(message.notifications))
+    summary = ", ".join(f"{label}: {count}" for label, count in counts.items())
+    entries = tuple(
+        Notification(event=entry.event, id=entry.id, severity=entry.severity, time=entry.time, title="")
+        for entry in message.notifications
+    )
+    return replace(
+        message, title=f"{TITLE_PREFIX}{summary}", text=f"{summary}. {_SEE_THE_REST}", notifications=entries
+    )
+
+
+def _longest_fitting(form: Callable[[int], str], highest: int, fits: Fits) -> str:
+    """Returns the text of the highest number from 1 to ``highest`` that fits, or an empty one."""
+    # The complete text may be shorter than its predecessor, which has to say that there is more.
+    if fits(complete := form(highest)):
+        return complete
+    number = bisect_left(range(1, highest), True, key=lambda number: not fits(form(number)))
+    return form(number) if number else ""
+
+
+def _text(ordered: Sequence[Notification], sender: str, *, in_full: int, listed: int) -> str:
+    """Returns a text that names the first ``listed`` notifications, with details for the first ``in_full``."""
+    paragraphs = [_paragraph(notification) for notification in ordered[:in_full]]
+    headings = [_heading(notification) for notification in ordered[in_full:listed]]
+    if listed < len(ordered):
+        headings.append(f"and {len(ordered) - listed} more")
+    if headings:
+        paragraphs.append("\n".join(headings))
+    footer = f"Sent by manager {escaped(sender)}."
+    if in_full < len(ordered):
+        footer += f" {_SEE_THE_REST}"
+    elif any(notification.event == "problem" for notification in ordered):
+        footer += " 'pyswarm status' shows the cause."
+    return "\n\n".join([*paragraphs, footer])
+
+
+def _short_text(heading: str, chars: int, others: int) -> str:
+    cut = heading if chars == len(heading) else f"{heading[:chars]}..."
+    more = f" (and {others} more)" if others else ""
+    return f"{cut}{more}\n{_SEE_THE_REST}"
 
 
 def _rank(notification: Notification) -> int:
     return 2 if notification.event in ("resolved", "test") else int(notification.severity is Severity.WARNING)
 
 
-def _heading(notification: Notification) -> str:
+def _label(notification: Notification) -> str:
     label = notification.severity.value if notification.event == "problem" else notification.event
-    return f"{label.upper()}: {notification.title}"
+    return label.upper()
+
+
+def _heading(notification: Notification) -> str:
+    return f"{_label(notification)}: {escaped(notification.title)}"
 
 
 def _paragraph(notification: Notification) -> str:
@@ -56,6 +144,6 @@ def _paragraph(notification: Notification) -> str:
         notification.affected and f"Affects: {abridged(notification.affected)}",
         notification.remedy and f"Remedy: {notification.remedy}",
         notification.last_resort,
-        *(f"$ {each}" for each in notification.commands),
+        *(f"$ {command}" for command in notification.commands),
     )
     return "\n".join(escaped(line) for line in lines if line)

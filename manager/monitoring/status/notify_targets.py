@@ -10,7 +10,7 @@ from pyswarm.manager.monitoring.status.wording import sentence
 
 
 def delivery_problems(view: View) -> Iterator[Problem]:
-    """One for each target whose deliveries keep failing."""
+    """Yields a warning for each target whose deliveries keep failing, or for which a message was given up."""
     for target in view.cluster.notifications.targets if view.cluster is not None else ():
         if not target.error:
             continue
@@ -18,6 +18,14 @@ def delivery_problems(view: View) -> Iterator[Problem]:
         setter = quoted_command("pyswarm notify add", target.name, "URL")
         if target.name == HEARTBEAT:
             title, setter = "Calls of the heartbeat URL fail", "'pyswarm swarm update --heartbeat-url URL'"
+        cause = f"{sentence(target.error)} The leader keeps trying."
+        remedy = f"Let all managers reach the server, or correct the URL with {setter}. Then test it."
+        if target.has_lost_message:
+            title, cause = f"A message to {target.name} was not delivered", sentence(target.error)
+            remedy = (
+                f"Check the recipients and the server's limits, or correct the URL with {setter}. "
+                "This warning ends after a successful test, or after a day."
+            )
         yield Problem(
             id=failure_id(target.name),
             severity=Severity.WARNING,
@@ -25,7 +33,7 @@ def delivery_problems(view: View) -> Iterator[Problem]:
             name=target.name,
             title=title,
             since=target.failing_since,
-            cause=f"{sentence(target.error)} The leader keeps trying.",
-            remedy=f"Let all managers reach the server, or correct the URL with {setter}. Then test it.",
+            cause=cause,
+            remedy=remedy,
             commands=(command_line("pyswarm notify test", target.name),),
         )

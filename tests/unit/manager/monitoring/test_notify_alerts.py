@@ -8,7 +8,20 @@ from msgspec.structs import replace
 
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types import EPOCH, Cluster, Node, NodeDescription, NodeState, NodeStatus, timestamp
+from pyswarm.common.types import (
+    EPOCH,
+    Cluster,
+    Node,
+    NodeDescription,
+    NodeState,
+    NodeStatus,
+    Service,
+    ServiceSpec,
+    Task,
+    TaskState,
+    TaskStatus,
+    timestamp,
+)
 from pyswarm.common.types.notify import MAX_SILENCE_S, Alert, Notification, Notifications, NotifyTarget, Queued
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
@@ -64,6 +77,35 @@ def test_nothing_is_resolved_by_a_truncated_status_or_a_new_leader() -> None:
     leader.timers = alerts.Timers(leader.now_s)
     assert leader.sees(100) == []
     assert leader.sees(30) == ["resolved: web fails"]
+
+
+def test_a_service_whose_new_task_is_still_starting_is_not_resolved() -> None:
+    leader = Leader()
+    leader.sees(300, FAILING)
+    leader.view.tables["service"].put(Service(id="s", spec=ServiceSpec(name="web")))
+    task = Task(id="t", service_id="s", desired_state=TaskState.RUNNING, created_at=timestamp(leader.now_s))
+    leader.view.tables["task"].put(replace(task, status=TaskStatus(state=TaskState.PREPARING)))
+    assert leader.sees(240) == []
+
+    leader.view.tables["task"].put(replace(task, status=TaskStatus(state=TaskState.RUNNING)))
+    assert leader.sees(70) == ["resolved: web fails"]
+
+
+def test_a_domain_whose_service_has_begun_to_fail_is_not_resolved() -> None:
+    leader = Leader()
+    leader.view.tables["service"].put(Service(id="s", spec=ServiceSpec(name="web")))
+    leader.sees(300, replace(FAILING, id="domain/s/requests", kind="domain", name="shop.test", title="errors"))
+
+    assert leader.sees(300, FAILING) == ["problem: web fails"]
+    assert leader.sees(300) == ["resolved: errors", "resolved: web fails"]
+
+
+def test_more_alerts_than_are_remembered_repeat_no_announcement() -> None:
+    leader = Leader()
+    many = [replace(FAILING, id=f"service/{number}", title=str(number)) for number in range(alerts.MAX_ALERTS)]
+    assert len(leader.sees(65, *many)) == len(many)
+
+    assert leader.sees(200, DOWN, *many[:-1], omitted=1) == ["problem: h1 is down"]
 
 
 def test_the_minute_of_a_lost_manager_begins_when_it_is_unreachable() -> None:

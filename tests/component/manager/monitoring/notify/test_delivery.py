@@ -10,15 +10,16 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from support.etcd_lab import free_port
+from support.notification_services import problems, send_order
 from support.repository import ROOT
 from support.smtp_server import Mail, mail_url, smtp_server
 
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.status import Severity
-from pyswarm.manager.monitoring.notify.child import Order
 from pyswarm.manager.monitoring.notify.delivery import deliver
 from pyswarm.manager.monitoring.notify.message import message_of
+from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, Result
 
 DOWN = Notification(
     event="problem",
@@ -56,25 +57,37 @@ async def server() -> AsyncIterator[Server]:
 async def test_mail() -> None:
     port, mails = free_port("127.0.0.1"), list[Mail]()
     with smtp_server(port, mails.append):
-        assert await deliver(Order("send", mail_url(port), MESSAGE)) == ""
+        assert await deliver(Order("send", mail_url(port), MESSAGE)) == Outcome()
         refused = await deliver(Order("send", mail_url(port, "unknown@example.org"), MESSAGE))
 
     assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Node h1 is down"]
     assert "$ pyswarm node failover h1" in mails[0]["text"].splitlines()
-    assert refused == "the mail server answered with code 550"
-    assert await deliver(Order("send", mail_url(port), MESSAGE)) == "the server refused the connection"
+    assert refused == Outcome(Result.FAILED, "the mail server answered with code 550")
+    unreachable = await deliver(Order("send", mail_url(port), MESSAGE))
+    assert unreachable == Outcome(Result.FAILED, "the server refused the connection")
 
 
-async def test_ntfy(server: Server) -> None:
-    assert await deliver(Order("send", f"ntfy://{server.addr}/ops?mode=private", MESSAGE)) == ""
+async def test_a_mail_that_is_too_large_for_the_server_is_shortened() -> None:
+    port, mails = free_port("127.0.0.1"), list[Mail]()
+    with smtp_server(port, mails.append, limit_bytes=5000):
+        assert await deliver(send_order(mail_url(port), problems(100))) == Outcome()
 
-    ((_, _, body),) = server.requests
-    assert (json.loads(body)["topic"], json.loads(body)["title"]) == ("ops", "[pyswarm] ERROR: Node h1 is down")
+    assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Service app0 keeps failing (and 99 more)"]
+
+
+async def test_a_mail_that_one_recipient_has_got_is_not_repeated() -> None:
+    port, mails = free_port("127.0.0.1"), list[Mail]()
+    with smtp_server(port, mails.append):
+        outcome = await deliver(Order("send", mail_url(port, "ops@example.org,unknown@example.org"), MESSAGE))
+
+    assert len(mails) == 1
+    assert outcome.result is Result.GIVEN_UP
+    assert outcome.error == "only some recipients have got it, as the mail server answered with code 550"
 
 
 async def test_a_plain_url_gets_the_documented_json(server: Server) -> None:
-    assert await deliver(Order("send", f"http://ann:p%40ss@{server.addr}/hook?key=1", MESSAGE)) == ""
-    assert await deliver(Order("ping", f"http://{server.addr}/abc")) == ""
+    assert await deliver(Order("send", f"http://ann:p%40ss@{server.addr}/hook?key=1", MESSAGE)) == Outcome()
+    assert await deliver(Order("ping", f"http://{server.addr}/abc")) == Outcome()
 
     (line, headers, body), ping = server.requests
     assert (line, ping[0], headers["Authorization"]) == ("POST /hook?key=1", "GET /abc", "Basic YW5uOnBAc3M=")
@@ -86,14 +99,23 @@ async def test_a_plain_url_gets_the_documented_json(server: Server) -> None:
 
 @pytest.mark.parametrize(("scheme", "status"), [("http", 302), ("http", 500), ("json", 403)])
 async def test_a_failure_has_only_the_status(server: Server, scheme: str, status: int) -> None:
-    error = await deliver(Order("send", f"{scheme}://{server.addr}/{status}/s3cret", MESSAGE))
+    outcome = await deliver(Order("send", f"{scheme}://{server.addr}/{status}/s3cret", MESSAGE))
 
-    assert error == f"the server answered with HTTP status {status}"
+    assert outcome == Outcome(Result.FAILED, f"the server answered with HTTP status {status}")
 
 
 @pytest.mark.parametrize("url", ["nosuch://s3cret", "http://127.0.0.1:s3cret/", "https:///s3cret"])
 async def test_an_invalid_url_is_not_quoted(url: str) -> None:
-    error = await deliver(Order("check", url))
+    error = (await deliver(Order("check", url))).error
 
     assert "URL" in error
+    assert "s3cret" not in error
+
+
+@pytest.mark.parametrize(("url", "library"), [("mqtts://h/s3cret", "paho-mqtt"), ("xmpp://a:s3cret@h", "slixmpp")])
+async def test_a_url_that_needs_a_missing_library_names_it(url: str, library: str) -> None:
+    error = (await deliver(Order("check", url))).error
+
+    assert f"needs the Python library {library}" in error
+    assert f'-m pip install "{library}' in error
     assert "s3cret" not in error

@@ -10,76 +10,21 @@ from unittest import mock
 
 import pytest
 from msgspec.structs import replace
-from support.swarm import SoleLeader
-from support.synchronous_user import SIZED, User, synchronous_user
+from support.notified_admin import OPS, Admin, notified_admin
+from support.synchronous_user import SIZED
 
-from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.errors import Unavailable
 from pyswarm.common.types import ManagerStatus, Node, NodeDescription, NodeRole, NodeSpec
 from pyswarm.manager.control import notify as control
-from pyswarm.manager.monitoring.notify.child import Order
-from pyswarm.manager.monitoring.notify.loop import Notifier
-from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.proto.v1 import control_pb2 as pb
 
-OPS, MAIL, PING = "ntfy://ops.test/s3cret", "mailto://s3cret@mail.test", "https://ping.test/s3cret"
-
-
-class Admin:
-    """Has the target ``ops``. Deliveries to the URLs in ``broken`` fail."""
-
-    def __init__(self, user: User) -> None:
-        self.user, self.world = user, user.world
-        self.broken: set[str] = set()
-        self.orders: list[Order] = []
-        self.raft: Any = SoleLeader()
-        self.owner = TaskGroupOwner("test")
-
-    async def deliver(self, order: Order) -> str:
-        if order.url in self.broken:
-            return "the server refused the connection"
-        self.orders += [order] if order.action != "check" else []
-        return ""
-
-    async def start(self) -> None:
-        """Starts a manager's notifier, which knows only what is stored."""
-        await self.owner.stop()
-        world, own = self.world, self.world.manager.node_id
-        unused: Any = None
-        status = StatusCollector(
-            world.store,
-            self.raft,
-            world.loop,
-            queries=world._network,
-            node_usage=dict,
-            read_logs=unused,
-            is_reachable=own.__eq__,
-        )
-        notifier = Notifier(
-            world.store, self.raft, world.loop, status, node_id=own, is_reachable=own.__eq__, deliver=self.deliver
-        )
-        self.owner = TaskGroupOwner("test", lambda _name, error: world._failures.append(error))
-        self.owner.spawn(notifier.run(), "notify")
-
-    def received(self, after_s: float, url: str = OPS) -> list[Any]:
-        """Waits, and takes the messages that a URL has got."""
-        self.world.wait(after_s)
-        taken = [json.loads(each.message or "{}") for each in self.orders if each.url == url]
-        self.orders = [each for each in self.orders if each.url != url]
-        return taken
-
-    def titles(self, after_s: float, url: str = OPS) -> list[str]:
-        return [each["Title"].removeprefix("[pyswarm] ") for each in self.received(after_s, url)]
+MAIL, PING = "mailto://s3cret@mail.test", "https://ping.test/s3cret"
 
 
 @pytest.fixture
 def admin(tmp_path: Path) -> Iterator[Admin]:
-    with synchronous_user(tmp_path) as user:
-        made = Admin(user)
-        with mock.patch.object(control, "deliver", made.deliver):
-            made.world.run(made.start())
-            user.run(f"notify add ops {OPS}")
-            yield made
-            made.world.run(made.owner.stop())
+    with notified_admin(tmp_path) as made:
+        yield made
 
 
 def test_a_lost_host_is_one_message_whose_command_helps_and_another_when_it_is_back(admin: Admin) -> None:
@@ -231,3 +176,78 @@ def test_mistakes_are_refused_without_the_url(admin: Admin) -> None:
     assert "not found" in admin.user.refused("notify rm other")
     admin.user.run("notify rm ops")
     assert "nobody is told" in admin.user.refused("notify test")
+
+
+def test_a_message_that_is_given_up_blocks_no_other_and_stays_in_the_status(admin: Admin) -> None:
+    user, world = admin.user, admin.world
+    admin.refusing.add(OPS)
+    user.cut_off(world.host("h1"), 100)
+    admin.refusing.clear()
+    user.cut_off(world.host("h2"), 0)
+
+    assert admin.titles(100) == ["ERROR: Node h2 is down"]
+    assert "A message to ops was not delivered" in user.refused("status")
+    assert "given up: the server answered with HTTP status 413" in user.run("notify ls")
+    user.run("notify test ops")
+    world.wait(2)
+    assert "A message to ops" not in user.refused("status")
+
+
+def test_the_warning_about_a_lost_message_ends_after_a_day(admin: Admin) -> None:
+    admin.refusing.add(OPS)
+    admin.user.cut_off(admin.world.host("h1"), 100)
+    assert "given up" in admin.user.run("notify ls")
+
+    admin.world.loop.offset_s += 24 * 3600
+    admin.world.wait(10)
+    assert "given up" not in admin.user.run("notify ls")
+
+
+def test_a_delivery_that_the_store_cannot_record_is_not_repeated(admin: Admin) -> None:
+    world = admin.world
+    admin.broken.add(OPS)
+    admin.user.cut_off(world.host("h1"), 80)
+    admin.broken.clear()
+
+    with mock.patch("pyswarm.manager.monitoring.notify.loop.change", side_effect=Unavailable("the disk is full")):
+        assert admin.titles(300) == ["ERROR: Node h1 is down"]
+    assert admin.titles(300) == []
+    assert world.store.view.cluster.notifications.queue == ()
+
+
+def test_a_problem_that_a_restored_swarm_has_on_its_new_hosts_too_is_not_resolved(admin: Admin) -> None:
+    user, world = admin.user, admin.world
+    only_h1 = {"deploy": {"placement": {"constraints": ["node.hostname==h1"]}}}
+    user.up(only_h1, data={**SIZED, "pyswarm.standby": "1"})
+    user.run("volume backup app_data")
+    assert admin.titles(200) == ["WARNING: Volume app_data has no standby"]
+
+    backup = world.back_up_swarm()
+    world.run(world.lose(world.host("h1"), for_good=True))
+    world.run(world.restore_swarm(backup))
+    world.run(admin.start())
+    world.wait(200)
+    successor = world.add_host()
+    successor.name = "h1"
+    user.describe(successor, hostname="h1")
+    user.run("backup recover --force")
+
+    entries = [entry for message in admin.received(1200) for entry in message["Notifications"]]
+    assert "Volume app_data has no standby" in user.run("status")
+    assert [entry["Title"] for entry in entries if entry["Event"] == "resolved"] == ["Node h1 is down"]
+
+
+def test_a_resolution_that_has_waited_is_not_sent_while_its_problem_is_back(admin: Admin) -> None:
+    user, world = admin.user, admin.world
+    user.cut_off(world.host("h1"), 0)
+    assert admin.titles(200) == ["ERROR: Node h1 is down"]
+    admin.broken.add(OPS)
+    user.bring_back(world.host("h1"))
+    world.wait(100)
+    user.cut_off(world.host("h1"), 30)
+
+    admin.broken.clear()
+    world.run(admin.start())
+    (message,) = admin.received(200)
+    assert message["Title"] == "[pyswarm] ERROR: Node h1 is down"
+    assert [entry["Event"] for entry in message["Notifications"]] == ["resolved", "problem"]

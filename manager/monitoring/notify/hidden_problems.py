@@ -1,0 +1,56 @@
+"""Decides whether a problem that has left the status may only be hidden, and so must not be resolved yet. Pure.
+
+A problem may be hidden:
+
+- while the status omits problems;
+- while one of its nodes is not ready;
+- if it is about a service or its domains: while that service fails for another cause, or has a task that is
+  starting, because a new task has not yet shown whether it works.
+"""
+
+from datetime import datetime, timedelta
+
+from pyswarm.common.services.start_times import START_GRACE
+from pyswarm.common.types import NodeState, Service, TaskState
+from pyswarm.common.types.notify import Alert
+from pyswarm.common.types.status import Severity, SwarmStatus
+from pyswarm.manager.consensus.state.view import View
+
+#: By then, the status lists a task that is still starting as a problem.
+_LONGEST_START = START_GRACE + timedelta(minutes=1)
+
+
+def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
+    """Returns whether the problem of an alert may still exist, although the status does not list it."""
+    if status.omitted:
+        return True
+    for node_id in alert.node_ids:
+        node = view.nodes.get(node_id)
+        if node is not None and node.status.state is not NodeState.READY:
+            return True
+    # An alert about a service or its domains has the service's ID as the second part of its own.
+    service = view.services.get(alert.id.split("/")[1])
+    if service is None:
+        return _has_other_problem(alert.service, alert, status)
+    return _has_other_problem(service.spec.name, alert, status) or _is_starting(service, view, status.time)
+
+
+def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> bool:
+    for problem in status.problems:
+        if service_name in problem.affected:
+            return True
+        # The status lists one problem for each service, and a missing image is the last that it chooses.
+        takes_precedence = problem.severity is Severity.ERROR or alert.id.endswith("/image")
+        if problem.kind == "service" and problem.name == service_name and takes_precedence:
+            return True
+    return False
+
+
+def _is_starting(service: Service, view: View, now: datetime) -> bool:
+    if service.spec.mode.is_job:
+        return False
+    for task in view.tasks.by_service(service.id):
+        is_on_its_way = task.desired_state is TaskState.RUNNING and task.status.state.rank < TaskState.RUNNING.rank
+        if is_on_its_way and now - task.created_at < _LONGEST_START:
+            return True
+    return False

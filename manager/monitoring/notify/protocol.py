@@ -1,0 +1,69 @@
+"""What a manager asks of the child process that delivers messages, and what that process answers."""
+
+import re
+from enum import StrEnum
+from typing import Literal
+
+import msgspec
+
+#: The child process stops by itself after this time, so that it can still say which recipients have the message.
+CHILD_TIMEOUT_S = 20
+#: These statuses of HTTP and codes of SMTP object to a message's size or content. Other ones concern the server,
+#: the credentials or a quota, so the same message may succeed later.
+_CONTENT_REFUSALS = frozenset(
+    {
+        *(f"the server answered with HTTP status {status}" for status in (400, 413, 414, 422)),
+        "the mail server answered with code 552",
+    }
+)
+#: Errors and logs quote hosts, paths and tokens, so only these parts of them are passed on.
+_REASONS = (
+    (r"(?:HTTP Error |error=)(\d{3})\b", r"the server answered with HTTP status \1"),
+    (r"\(([45]\d\d), b['\"]", r"the mail server answered with code \1"),
+    ("certificate verify failed", "the server's certificate is not trusted"),
+    (r"STARTTLS extension not supported|\[SSL[:\]]", "TLS does not work with the server"),
+    ("Name or service not known|in name resolution|No address associated", "the server's name does not resolve"),
+    ("Connection refused", "the server refused the connection"),
+    ("No route to host|Network is unreachable", "the server cannot be reached"),
+    ("timed out", "the server did not answer in time"),
+)
+
+
+class Order(msgspec.Struct, frozen=True):
+    """``check`` sends nothing, ``ping`` is a GET request, and ``send`` delivers the JSON of a ``Message``."""
+
+    action: Literal["check", "ping", "send"]
+    url: str
+    message: bytes = b""
+
+
+class Result(StrEnum):
+    """How an order has ended."""
+
+    DONE = "done"
+    #: Nothing in the message is for this service, so the service was not asked.
+    SKIPPED = "skipped"
+    #: Nobody has got the message, and another attempt may succeed.
+    FAILED = "failed"
+    #: Another attempt would be refused again, or would repeat the message for recipients who have it.
+    GIVEN_UP = "given up"
+
+
+class Outcome(msgspec.Struct, frozen=True):
+    """The result of an order. ``error`` says why it has failed or was given up, without any part of its URL."""
+
+    result: Result = Result.DONE
+    error: str = ""
+
+
+class OutOfTime(BaseException):
+    """Raised in the child process after ``CHILD_TIMEOUT_S``. It is no ``Exception``, as Apprise catches those."""
+
+
+def failure_in(text: str) -> Outcome:
+    """Returns the failure that an error's message or a library's log describes."""
+    for pattern, reason in _REASONS:
+        if found := re.search(pattern, text):
+            error = found.expand(reason)
+            return Outcome(Result.GIVEN_UP if error in _CONTENT_REFUSALS else Result.FAILED, error)
+    return Outcome(Result.FAILED, "the server did not accept the request")
