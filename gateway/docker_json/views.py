@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
+from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.nodes.public_addrs import is_public_addr, public_addrs
 from pyswarm.common.security.credentials import is_credentials, is_locked
@@ -86,13 +87,21 @@ def _attached_ipam_config(config: IPAMConfig) -> Json:
 
 
 def _network_options(obj: Network) -> dict[str, str]:
-    """The options that were given. ``encrypted`` is ``true`` if the network is, however that was asked for."""
-    encrypted = {"encrypted": "true"} if obj.transport is NetworkTransport.ENCRYPTED else {}
-    return {**({VXLAN_OPTION: str(obj.vni)} if obj.vni else {}), **obj.spec.options, **encrypted}
+    """Returns the options as they were given, as tools take any other value for a change.
+
+    A network that is encrypted only because the swarm is gets ``encrypted`` too.
+    """
+    options = {VXLAN_OPTION: str(obj.vni)} if obj.vni else {}
+    options |= obj.spec.options
+    if obj.transport is NetworkTransport.ENCRYPTED and not asks_encryption(options):
+        options[ENCRYPTED_OPTION] = "true"
+    return options
 
 
 def _swarm_network_spec(spec: NetworkSpec) -> Json:
     view: Json = {"Name": spec.name, "Labels": spec.labels, "DriverConfiguration": {"Name": spec.driver}}
+    if spec.options:
+        view["DriverConfiguration"]["Options"] = spec.options
     for name, value in (
         ("Internal", spec.internal),
         ("Attachable", spec.attachable),

@@ -21,6 +21,7 @@ from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.https import apply_https, given_https, https_options
 from pyswarm.cli.specs.values import LOG_OPTION
 from pyswarm.common.command_lines import command_line, option
+from pyswarm.common.docker.encrypted_option import asks_encryption
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
@@ -320,7 +321,7 @@ def _remaining_in_clear(networks: Iterable[Network]) -> list[str]:
     clear = [
         network
         for network in networks
-        if network["Scope"] == "swarm" and (network.get("Options") or {}).get("encrypted") != "true"
+        if network["Scope"] == "swarm" and not asks_encryption(network.get("Options") or {})
     ]
     lines = []
     if names := sorted(escaped(network["Name"]) for network in clear if not network.get("Ingress")):

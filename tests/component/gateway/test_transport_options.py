@@ -1,6 +1,7 @@
 """Encrypted and routed networks and encrypted swarms, from both clients to a real manager's store."""
 
 import json
+import re
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from support.user_api import UserApi, serving_users
 
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import Network, NetworkTransport, Node, NodeDescription, NodeState, NodeStatus
+from pyswarm.gateway.docker_json.views import VXLAN_OPTION
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.nat import with_public_addr
 
@@ -49,7 +51,21 @@ async def test_both_clients_create_encrypted_networks(api: UserApi) -> None:
     for name, client in (("a", pyswarm), ("b", docker)):
         await client(api.rig, *CREATE, "--opt", "encrypted", name)
         assert (network(api, name).transport, network(api, name).mtu) == (NetworkTransport.ENCRYPTED, 1370)
-        assert json.loads(await client(api.rig, "network", "inspect", name))[0]["Options"]["encrypted"] == "true"
+        assert json.loads(await client(api.rig, "network", "inspect", name))[0]["Options"]["encrypted"] == ""
+
+
+async def test_a_network_shows_its_options_as_they_were_given(api: UserApi) -> None:
+    async def shown(name: str) -> dict[str, str]:
+        options = json.loads(await docker(api.rig, "network", "inspect", name))[0]["Options"]
+        return {key: value for key, value in options.items() if key != VXLAN_OPTION}
+
+    for number, value in enumerate(("", "yes", "True", "off")):
+        await docker(api.rig, *CREATE, "-o", f"encrypted={value}", "-o", "transport=VXLAN", f"given{number}")
+        assert await shown(f"given{number}") == {"encrypted": value, "transport": "VXLAN"}
+    said = await pyswarm(api.rig, "swarm", "update", "--encrypted")
+    assert re.findall(r"given\d", said) == ["given3"], "only that network remains in clear"
+    await docker(api.rig, *CREATE, "by-default")
+    assert await shown("by-default") == {"encrypted": "true"}
 
 
 async def test_nodes_of_an_earlier_release_are_named(api: UserApi) -> None:
