@@ -48,6 +48,8 @@ ENGINE = Program("engine", "dockerd", ("docker.io", "containerd"), {"26": "trixi
 ETCD = Program("etcd", "etcd", ("etcd-server",), {"3.5": "trixie"})
 #: The stock client, which the tests use.
 CLIENT = Program("client", "docker", ("docker-cli",), {"28": "sid"})
+#: The oldest stock client that is tested. Debian 12 has it in the engine's package.
+OLDEST_CLIENT = Program("client", "docker", ("docker.io",), {"20": "bookworm"})
 #: Debian 12's Docker Compose, with the Python packages that it imports. The system's Python runs it.
 COMPOSE = Program(
     "compose",

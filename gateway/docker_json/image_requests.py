@@ -30,7 +30,7 @@ def note_lookup(request: web.Request, image: str) -> None:
 
 def names_image(request: web.Request, raw: Any, given: ServiceSpec, present: ServiceSpec | None) -> bool:
     """Whether the update asks for the newest build of its image. ``given`` is the spec that was read from ``raw``;
-    ``present`` is None if the client is not one of Docker's."""
+    ``present`` may be None if the client is pyswarm's own."""
     looked_up = _looked_up.pop(request.transport, "") if request.transport is not None else ""
     if "resolveImage" in request.query:
         return flag(request, "resolveImage")

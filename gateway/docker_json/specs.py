@@ -83,9 +83,10 @@ def needs_present(raw: Any) -> bool:
 
 
 def member(raw: Any, name: str) -> Any:
-    """The value of a key, regardless of case; None if ``raw`` does not have it, or is not an object."""
-    pairs = raw.items() if isinstance(raw, dict) else ()
-    return next((value for key, value in pairs if key.lower() == name.lower()), None)
+    """The value of a key, regardless of case; None if ``raw`` does not have it, or is not an object. Of several
+    spellings the last one that is not null counts, as in ``fields.convert``."""
+    pairs = reversed(raw.items()) if isinstance(raw, dict) else ()
+    return next((value for key, value in pairs if key.lower() == name.lower() and value is not None), None)
 
 
 def with_owners(spec: ServiceSpec) -> ServiceSpec:

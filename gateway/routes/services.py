@@ -17,6 +17,7 @@ from pyswarm.gateway.docker_json import service_views as views
 from pyswarm.gateway.docker_json.bridge_ids import on_engine_networks
 from pyswarm.gateway.docker_json.fields import decode_json
 from pyswarm.gateway.docker_json.image_requests import names_image
+from pyswarm.gateway.docker_json.kept_options import completed_spec, known_api
 from pyswarm.gateway.docker_json.specs import EXTRAS, needs_present, service_spec
 from pyswarm.gateway.docker_json.views import Json
 from pyswarm.proto.control.base_client import Filters
@@ -116,14 +117,20 @@ async def update(request: web.Request) -> web.Response:
         raise InvalidArgument(f"invalid registryAuthFrom '{excerpt(auth_from)}'")
     version = version_of(request)
     ref, raw = request.match_info["ref"], decode_json(await request.read())
-    present = await control.get_service(ref) if rollback or needs_present(raw) else None
-    given = service_spec(raw, present.spec if present is not None else None)
+    # Every release of pyswarm's client sends this parameter with an update that may remove an option.
+    knows_all_fields = "resolveImage" in request.query
+    present = await control.get_service(ref) if rollback or not knows_all_fields or needs_present(raw) else None
+    warnings: list[str] = []
+    if present is None or rollback or knows_all_fields:
+        given = service_spec(raw, present.spec if present is not None else None)
+    else:
+        client_api = known_api(request.headers.get("User-Agent", ""), request[ASKED])
+        given, warnings = completed_spec(raw, present.spec, client_api)
     if rollback and present is not None and present.previous_spec is None:
         raise FailedPrecondition(f"service {present.spec.name} does not have a previous spec")
     resolve_image = not rollback and names_image(
         request, raw, given, present.spec if present is not None else None
     )
-    warnings: list[str] = []
 
     async def store(spec: ServiceSpec) -> Service:
         return await control.update_service(

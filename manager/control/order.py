@@ -50,5 +50,5 @@ def _same(one: tuple[Any, ...], other: tuple[Any, ...], key: Callable[[Any], Any
     return sorted(one, key=key) == sorted(other, key=key)
 
 
-def _port(port: PortConfig) -> tuple[str, int, int, str]:
-    return port.protocol, port.target_port, port.published_port, port.publish_mode
+def _port(port: PortConfig) -> tuple[str, int, int, str, str]:
+    return port.protocol, port.target_port, port.published_port, port.publish_mode, port.host_ip

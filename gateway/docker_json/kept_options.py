@@ -1,0 +1,192 @@
+"""Keeps the options of a service that the client of an update does not know. Pure.
+
+Docker's clients read a spec into their own types, change it and send it back whole. Every field that their
+release does not have is missing then, although the user has not removed it. The rules:
+
+- A field that the update names is taken as it is, even if it is null, zero or empty.
+- A missing field is removed if the client knows it, as in Docker. Otherwise it keeps its stored value.
+- An option goes with what it belongs to: its mount, the health check, or for swap the memory limit.
+- Only pyswarm's own client knows a port's ``HostIP``. For other clients, a port that replaces one with an address
+  gets that address. If that is impossible or ambiguous, the update is refused, so no port opens unnoticed.
+
+``specs.py`` keeps what is under the key ``Pyswarm``. Why: docs/adr/0006-extensions-under-one-key.md.
+"""
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from copy import deepcopy
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.types import PortConfig, ServiceSpec
+from pyswarm.gateway.docker_json import service_views
+from pyswarm.gateway.docker_json.specs import has_key, member, service_spec
+from pyswarm.gateway.docker_json.views import Json
+from pyswarm.gateway.versions import Api
+
+#: The first version of Docker's API with each field of a task template. Client 20.10 knows all other fields.
+_TEMPLATE_FIELDS: Mapping[str, Api] = {
+    "ContainerSpec.OomScoreAdj": (1, 46),
+    "ContainerSpec.Privileges.AppArmor": (1, 44),
+    "ContainerSpec.Privileges.NoNewPrivileges": (1, 44),
+    "ContainerSpec.Privileges.Seccomp": (1, 44),
+    "Resources.MemorySwappiness": (1, 52),
+}
+#: The same for the fields of resources with a memory limit, a health check, any mount, and a read-only mount.
+_MEMORY_LIMIT_FIELDS: Mapping[str, Api] = {"SwapBytes": (1, 52)}
+_HEALTH_CHECK_FIELDS: Mapping[str, Api] = {"StartInterval": (1, 44)}
+_MOUNT_FIELDS: Mapping[str, Api] = {
+    "BindOptions.CreateMountpoint": (1, 42),
+    "TmpfsOptions.Options": (1, 46),
+    "VolumeOptions.Subpath": (1, 45),
+}
+_READ_ONLY_MOUNT_FIELDS: Mapping[str, Api] = {
+    "BindOptions.ReadOnlyForceRecursive": (1, 44),
+    "BindOptions.ReadOnlyNonRecursive": (1, 44),
+}
+#: The version of the API whose fields each release of Docker's client has, newest first.
+_CLIENT_APIS: Mapping[int, Api] = {29: (1, 52), 27: (1, 46), 26: (1, 45), 25: (1, 44), 23: (1, 42), 0: (1, 41)}
+_DOCKER_CLIENT = re.compile(r"Docker-Client/([0-9]{1,4})\.")
+
+
+class CompletedSpec(NamedTuple):
+    """The spec of an update with the options that were kept, and warnings for its user."""
+
+    spec: ServiceSpec
+    warnings: list[str]
+
+
+def known_api(user_agent: str, asked: Api) -> Api:
+    """Returns the version of the API whose fields a client knows.
+
+    Docker's client asks for the engine's version if that is older than its own, but still sends all of its
+    fields. So its release decides. For other clients, the version of the request is all that we have.
+    """
+    found = _DOCKER_CLIENT.match(user_agent)
+    if found is None:
+        return asked
+    return next(api for release, api in _CLIENT_APIS.items() if int(found[1]) >= release)
+
+
+def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> CompletedSpec:
+    """Reads the spec of an update from a client that knows the fields of ``client_api``, and adds those options of
+    the ``present`` spec that it does not know. Raises InvalidArgument."""
+    given = service_spec(raw, present)  # from here on, the parts of ``raw`` are known to have the right types
+    raw = deepcopy(raw)
+    stored = service_views.service_spec(present)["TaskTemplate"]
+    _complete_template(member(raw, "TaskTemplate"), stored, given, client_api)
+    return _with_port_addresses(service_spec(raw, present), raw, present)
+
+
+def _complete_template(sent: Json | None, stored: Json, given: ServiceSpec, client_api: Api) -> None:
+    """Adds the unknown fields of the ``stored`` task template to the one that was ``sent``."""
+    if sent is None:
+        return
+    _copy_unknown(_TEMPLATE_FIELDS, stored, sent, client_api)
+    if given.task_template.resources.limits.memory_bytes:
+        _copy_unknown(_MEMORY_LIMIT_FIELDS, stored["Resources"], member(sent, "Resources"), client_api)
+
+    sent_container, stored_container = member(sent, "ContainerSpec"), stored["ContainerSpec"]
+    container = given.task_template.container_spec
+    if container.healthcheck is not None and container.healthcheck.test != ("NONE",):
+        sent_check = member(sent_container, "Healthcheck")
+        _copy_unknown(_HEALTH_CHECK_FIELDS, stored_container.get("Healthcheck", {}), sent_check, client_api)
+
+    stored_mounts = {_mount_identity(mount): mount for mount in stored_container.get("Mounts", ())}
+    for sent_mount in member(sent_container, "Mounts") or ():
+        stored_mount = stored_mounts.get(_mount_identity(sent_mount), {})
+        _copy_unknown(_MOUNT_FIELDS, stored_mount, sent_mount, client_api)
+        if member(sent_mount, "ReadOnly"):
+            _copy_unknown(_READ_ONLY_MOUNT_FIELDS, stored_mount, sent_mount, client_api)
+
+
+def _mount_identity(mount: Json) -> tuple[str, ...]:
+    return tuple(member(mount, name) or "" for name in ("Type", "Source", "Target"))
+
+
+def _copy_unknown(fields: Mapping[str, Api], stored: Json, sent: Json, client_api: Api) -> None:
+    """Copies those of the ``fields`` that are newer than the client from ``stored`` to ``sent``."""
+    for path, since in fields.items():
+        if client_api < since:
+            _copy_missing(path.split("."), stored, sent)
+
+
+def _copy_missing(path: Sequence[str], stored: Json, sent: Json) -> None:
+    """Copies the value at ``path``, unless ``sent`` names it. Creates the objects that lead to it."""
+    value: Any = stored
+    for name in path:
+        value = member(value, name)
+    if value is None:
+        return
+    *parents, field = path
+    for name in parents:
+        if member(sent, name) is None:
+            sent[name] = {}
+        sent = member(sent, name)
+    if not has_key(sent, field):
+        sent[field] = value
+
+
+def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> CompletedSpec:
+    """Gives each port without the key ``HostIP`` the address of the present port that it stands for."""
+    if spec.endpoint_spec is None or present.endpoint_spec is None:
+        return CompletedSpec(spec, [])
+    ports = list(spec.endpoint_spec.ports)
+    sent_ports = member(member(raw, "EndpointSpec"), "Ports") or ()
+    names_address = [has_key(sent, "HostIP") for sent in sent_ports]
+
+    # If two ports look the same to the client and it sends only one, the port with an address is the one to stay.
+    unmatched = sorted(present.endpoint_spec.ports, key=lambda port: not port.host_ip)
+    for port, is_explicit in zip(ports, names_address, strict=True):
+        if is_explicit and port in unmatched:
+            unmatched.remove(port)
+    changed_indexes = []
+    for index, port in enumerate(ports):
+        if names_address[index]:
+            continue
+        same = next((old for old in unmatched if replace(old, host_ip="", name=port.name) == port), None)
+        if same is None:
+            changed_indexes.append(index)
+        else:
+            unmatched.remove(same)
+            ports[index] = replace(port, host_ip=same.host_ip)
+
+    warnings = []
+    for index in changed_indexes:
+        if address := _inherited_address(ports[index], unmatched, present.name):
+            ports[index] = replace(ports[index], host_ip=address)
+            warnings.append(
+                f"port {_port_name(ports[index])} is published only on {address}, like the port that it replaces"
+            )
+    return CompletedSpec(replace(spec, endpoint_spec=replace(spec.endpoint_spec, ports=tuple(ports))), warnings)
+
+
+def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_name: str) -> str:
+    """Returns the address of the ``removed`` port that ``port`` replaces; empty if there is no such address.
+    Raises InvalidArgument if the port cannot have that address, or if there are several."""
+    replaced = [old for old in removed if old.host_ip and _share_a_number(old, port)]
+    if not replaced:
+        return ""
+    first = replaced[0]
+    if any((old.host_ip, old.publish_mode) != (first.host_ip, port.publish_mode) for old in replaced):
+        removal = option(
+            "--publish-rm", f"mode={first.publish_mode},target={first.target_port},protocol={first.protocol}"
+        )
+        command = quoted_command("docker service update", removal, service_name)
+        raise InvalidArgument(
+            f"port {_port_name(first)} is published only on {first.host_ip}, and this update could open it on "
+            f"other addresses: if you want that, run {command} first"
+        )
+    return first.host_ip
+
+
+def _share_a_number(one: PortConfig, other: PortConfig) -> bool:
+    """Whether two ports have the same target port, or the same published port."""
+    return one.target_port == other.target_port or 0 != one.published_port == other.published_port
+
+
+def _port_name(port: PortConfig) -> str:
+    return f"{port.published_port or port.target_port}/{port.protocol}"
