@@ -1,12 +1,14 @@
 """Chooses the address that a node advertises, also when the user gives none or an interface."""
 
 import ipaddress
-from collections.abc import Sequence
+import socket
+from collections.abc import Mapping, Sequence
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.network.host_addresses import HostAddress, candidates
+from pyswarm.common.network.host_addresses import HostAddress, candidates, is_public
 from pyswarm.common.system.interfaces import links
 from pyswarm.common.text import is_number
+from pyswarm.daemon.ownaddress import source_towards
 
 #: The port at which managers reach one another, unless the user chooses another. Nodes join at the next port.
 DEFAULT_PORT = 2377
@@ -35,6 +37,38 @@ def endpoint_of(text: str) -> tuple[str, int]:
     if not host or not is_number(port) or len(port) > 5 or not 0 < int(port) <= _LAST_PORT:
         raise ValueError("must look like 192.0.2.1:9323")
     return host.removeprefix("[").removesuffix("]"), int(port)
+
+
+def addrs_for_joining(remote_addrs: Sequence[str], listen_addr: str = "") -> tuple[HostAddress, ...]:
+    """Returns the addresses among which a host chooses when it joins these managers. Blocks to resolve names."""
+    found = host_addresses()
+    if len(found) < 2:
+        return found
+    sources = {}
+    for remote in remote_addrs:
+        try:
+            manager_ip = socket.gethostbyname(remote.rpartition(":")[0] or remote)
+        except (OSError, ValueError):
+            continue  # the attempt to join names the cause
+        sources[manager_ip] = source_towards(manager_ip)
+    return leading_to_managers(found, sources, check_listen_addr(listen_addr, found).rpartition(":")[0])
+
+
+def leading_to_managers(
+    found: Sequence[HostAddress], sources: Mapping[str, str], listen_ip: str = _EVERYWHERE
+) -> tuple[HostAddress, ...]:
+    """Returns the one address from which this host reaches the managers, or all ``found`` if that is a bad choice.
+
+    ``sources`` has the address from which this host sends to each manager, by the manager's address. Pure.
+    """
+    chosen = {source for source in sources.values() if source}
+    if len(chosen) != 1 or listen_ip not in (_EVERYWHERE, *chosen):
+        return tuple(found)
+    (source,) = chosen
+    # A private address that leads to a public one is behind NAT, where other hosts cannot reach it.
+    if not is_public(source) and any(is_public(manager_ip) for manager_ip in sources):
+        return tuple(found)
+    return tuple(address for address in found if address.addr == source)[:1] or tuple(found)
 
 
 def choose_manager_addrs(

@@ -4,8 +4,6 @@ The managers have to prove who they are; the host does so in what it sends.
 """
 
 import asyncio
-import errno
-import os
 import ssl
 from collections.abc import Iterable
 from typing import TypeVar
@@ -29,6 +27,7 @@ from pyswarm.common.security.joining import ROOT_PATH, ErrorReply, RootReply
 from pyswarm.common.security.roots import root_ids, roots_in, succeeds
 from pyswarm.common.security.tls import client_context, manager_name
 from pyswarm.common.text import is_number
+from pyswarm.daemon.certificates.join_failures import ONLY_IPV4, explain_failure
 
 T = TypeVar("T", bound=msgspec.Struct)
 
@@ -36,8 +35,6 @@ CONNECT_TIMEOUT_S = 5.0
 REQUEST_TIMEOUT_S = 25.0
 LEADER_WAIT_S = 15.0
 MAX_REPLY_BYTES = 1024 * 1024
-#: What a connection gets from a firewall that rejects it, and from a host that is down or runs no manager.
-_CONNECT_ERRORS = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EPERM)
 
 
 def join_endpoint(remote_addr: str) -> str:
@@ -46,6 +43,9 @@ def join_endpoint(remote_addr: str) -> str:
     Raises InvalidArgument.
     """
     host, colon, port = remote_addr.rpartition(":")
+    is_bracketed = host.startswith("[") and host.endswith("]")
+    if ":" in host and "/" not in host and not is_bracketed:
+        raise InvalidArgument(f'invalid manager address "{remote_addr}": {ONLY_IPV4}')
     if not colon:
         host, port = remote_addr, "2377"
     if not host or "/" in host or not is_number(port) or len(port) > 5 or not 0 < int(port) < 65535:
@@ -131,6 +131,9 @@ class JoinPort:
         server_name: str | None = None,
     ) -> tuple[int, bytes]:
         shown = self.shown
+        who = f"the manager at {shown}"
+        if endpoint != self._endpoint:
+            who = f"the leader at {endpoint.rpartition(':')[0]}, which {who} has named,"
         try:
             async with self._session.request(
                 method,
@@ -141,31 +144,8 @@ class JoinPort:
                 allow_redirects=False,
             ) as response:
                 return response.status, await _bounded(response, shown)
-        except aiohttp.ClientConnectorCertificateError as exc:
-            raise PermissionDenied(
-                f"the manager at {shown} could not prove that it belongs to this cluster"
-            ) from exc
-        except TimeoutError as exc:
-            raise Unavailable(
-                f"the manager at {shown} did not answer within {CONNECT_TIMEOUT_S:g} s: {_advice(endpoint)}"
-            ) from exc
-        except aiohttp.ClientConnectorError as exc:
-            # asyncio's own text, "Connect call failed", does not tell a refusal from a missing route.
-            is_plain = exc.errno in _CONNECT_ERRORS and not isinstance(exc, aiohttp.ClientSSLError)
-            text = f"{os.strerror(exc.errno or 0)}: {_advice(endpoint)}" if is_plain else exc.strerror or exc
-            raise Unavailable(f"the manager at {shown} cannot be reached: {text}") from exc
         except (aiohttp.ClientError, OSError) as exc:
-            reason = getattr(exc, "os_error", exc)
-            text = getattr(reason, "strerror", None) or str(reason) or type(exc).__name__
-            raise Unavailable(f"the manager at {shown} cannot be reached: {text}") from exc
-
-
-def _advice(endpoint: str) -> str:
-    port = int(endpoint.rpartition(":")[2])
-    return (
-        f"check that it runs, and that no firewall closes {port - 1}/tcp or {port}/tcp; 'pyswarm doctor' there "
-        "checks the host's own"
-    )
+            raise await explain_failure(exc, who, endpoint) from exc
 
 
 def trusted_roots(reply: RootReply, known: Iterable[x509.Certificate]) -> tuple[x509.Certificate, ...]:

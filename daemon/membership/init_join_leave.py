@@ -24,7 +24,6 @@ from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 from pyswarm.common.version import VERSION
 from pyswarm.daemon.addresses import (
     choose_advertise_addr,
-    choose_manager_addrs,
     host_addresses,
     port_of,
 )
@@ -35,7 +34,7 @@ from pyswarm.daemon.membership.former_nodes import save_proof
 from pyswarm.daemon.membership.init_options import (
     check_availability,
 )
-from pyswarm.daemon.membership.join_client import join_cluster
+from pyswarm.daemon.membership.join_client import choose_joining_addrs, join_cluster
 from pyswarm.daemon.membership.leaving import leave_raft, leave_refusal, leave_warning, managers_reached
 from pyswarm.daemon.membership.lost_managers import find_managers, has_lost_managers
 from pyswarm.daemon.membership.manager_folder import refuse_data, settle
@@ -284,7 +283,7 @@ class NodeService:
             refuse_data(self._folders)
             options = self._defaults.of_join(options)
             check_root()
-            addr, listen = choose_manager_addrs(options.advertise_addr, options.listen_addr, host_addresses())
+            addr, listen = await choose_joining_addrs(options)
             data_path_addr = local_data_path_addr(options.data_path_addr, addr)
             check_local_address(addr, "--advertise-addr")
             check_local_address(listen.rpartition(":")[0], "--listen-addr")

@@ -1,9 +1,11 @@
 """Joins a cluster: verifies it against the token, then asks for a certificate."""
 
+import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from pyswarm.common.errors import InvalidArgument, PermissionDenied, PyswarmError, Unavailable
+from pyswarm.common.nodes.control import JoinOptions
 from pyswarm.common.security.csr import new_key_and_request
 from pyswarm.common.security.join_token import digest_of, token_digest
 from pyswarm.common.security.joining import (
@@ -14,7 +16,7 @@ from pyswarm.common.security.joining import (
 )
 from pyswarm.common.security.roots import roots_in
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.daemon.addresses import DEFAULT_PORT
+from pyswarm.daemon.addresses import DEFAULT_PORT, addrs_for_joining, choose_manager_addrs, host_addresses
 from pyswarm.daemon.certificates.join_port import JoinPort, cluster_in, join_endpoint, trusted_roots
 from pyswarm.manager.consensus.state.entry import SCHEMA
 from pyswarm.overlay.api import own_addrs
@@ -32,6 +34,38 @@ def manager_endpoint(remote_addr: str) -> str:
     """Returns ``ip:2377`` for the address that a user gives, with or without a port. Raises InvalidArgument."""
     host, _, port = join_endpoint(remote_addr).rpartition(":")
     return f"{host}:{int(port) - 1}"
+
+
+async def choose_joining_addrs(options: JoinOptions) -> tuple[str, str]:
+    """Returns the address that a joining host advertises, and its ``ip:port`` to listen on.
+
+    Without ``--advertise-addr``, a host with several addresses takes the address that leads to the managers.
+    Raises InvalidArgument, Unavailable.
+    """
+    found = host_addresses()
+    if not options.advertise_addr:
+        leading = await asyncio.to_thread(addrs_for_joining, options.remote_addrs, options.listen_addr)
+        if len(leading) == 1:
+            return choose_manager_addrs(leading[0].addr, options.listen_addr, found)
+        if leading:
+            # A wrong address of the manager must not be reported as too many addresses of this host.
+            await _require_any_manager(options.remote_addrs)
+    return choose_manager_addrs(options.advertise_addr, options.listen_addr, found)
+
+
+async def _require_any_manager(remote_addrs: Sequence[str]) -> None:
+    """Raises the last failure if none of these managers answers."""
+    failure: Unavailable | None = None
+    async with JoinPort.session() as session:
+        for remote in remote_addrs:
+            try:
+                await JoinPort(session, remote).root()
+            except Unavailable as exc:
+                failure = _with_usual_port(exc, remote)
+            else:
+                return
+    if failure is not None:
+        raise failure
 
 
 async def join_cluster(

@@ -10,6 +10,7 @@ from pyswarm.daemon.addresses import (
     choose_advertise_addr,
     choose_data_path_addr,
     choose_manager_addrs,
+    leading_to_managers,
 )
 from pyswarm.daemon.certificates.join_port import join_endpoint
 from pyswarm.daemon.membership.init_options import check_availability, check_etcd_endpoints, check_pools
@@ -29,6 +30,36 @@ def test_a_host_with_several_addresses_asks_for_advertise_addr_as_docker_does() 
         "could not choose an IP address to advertise since this system has multiple addresses on different "
         "interfaces (192.0.2.1 on eth0 and 198.51.100.1 on eth1) - specify one with --advertise-addr"
     )
+
+
+LAN, VPN = HostAddress("eth2", "192.168.1.2"), HostAddress("vpn0", "100.64.0.3")
+
+
+@pytest.mark.parametrize(
+    ("sources", "listen_ip", "expected"),
+    [
+        ({"192.0.2.9": ETH0.addr}, "0.0.0.0", [ETH0]),
+        ({"100.64.0.1": VPN.addr}, "0.0.0.0", [VPN]),
+        ({"100.64.0.1": VPN.addr, "10.1.1.1": ""}, VPN.addr, [VPN]),
+        pytest.param({"203.0.113.1": LAN.addr}, "0.0.0.0", [ETH0, LAN, VPN], id="behind NAT"),
+        pytest.param(
+            {"192.168.1.9": LAN.addr, "100.64.0.1": VPN.addr}, "0.0.0.0", [ETH0, LAN, VPN], id="two ways"
+        ),
+        pytest.param({"100.64.0.1": VPN.addr}, ETH0.addr, [ETH0, LAN, VPN], id="listens elsewhere"),
+        pytest.param({"127.0.0.1": "127.0.0.1"}, "0.0.0.0", [ETH0, LAN, VPN], id="a local tunnel"),
+        pytest.param({"192.0.2.9": ""}, "0.0.0.0", [ETH0, LAN, VPN], id="no route"),
+    ],
+)
+def test_a_joining_host_takes_the_address_that_leads_to_the_managers(
+    sources: dict[str, str], listen_ip: str, expected: list[HostAddress]
+) -> None:
+    assert list(leading_to_managers([ETH0, LAN, VPN], sources, listen_ip)) == expected
+
+
+@pytest.mark.parametrize("remote", ["2001:db8::1", "2001:db8::1:2377", "[2001:db8::1]"])
+def test_an_ipv6_address_of_a_manager_is_called_so(remote: str) -> None:
+    with pytest.raises(InvalidArgument, match="managers accept only IPv4"):
+        join_endpoint(remote)
 
 
 @pytest.mark.parametrize(
