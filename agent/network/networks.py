@@ -15,6 +15,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.services.published_ports import restricted_host_ports
 from pyswarm.common.types import HostRoute, Network, Task, TaskNetwork
+from pyswarm.common.types.node import overlapping_route
 from pyswarm.overlay.api import BandwidthLimits, LocalNetwork, Sender
 
 log = get_logger("agent")
@@ -131,11 +132,11 @@ class JoinedNetworks:
 
     def _check_routes(self, network: LocalNetwork) -> None:
         """Subnets are chosen to avoid the routes that all hosts have then, but a host may join or change later."""
-        subnet = ipaddress.ip_network(network.subnet)
-        for route in self._routes():
-            if subnet.overlaps(ipaddress.ip_network(route.subnet)):
-                way = route.described_for("this host")
-                raise RouteConflict(f"network {network.name} ({subnet}) overlaps with {way}")
+        subnet = ipaddress.IPv4Network(network.subnet)
+        if route := overlapping_route(subnet, self._routes()):
+            raise RouteConflict(
+                f"network {network.name} ({subnet}) overlaps with {route.described_for('this host')}"
+            )
 
     def introduce(self, task: Task, container: ContainerInfo) -> None:
         """Gives the task's container the names on its networks, as far as its addresses are known, and has its

@@ -1,7 +1,9 @@
 """Nodes: the settings for a host, its description and its status."""
 
+from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from ipaddress import IPv4Network
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
@@ -112,6 +114,14 @@ class HostRoute(Object, frozen=True):
     def described_for(self, host: str) -> str:
         """``10.8.0.0/16, to which host h1 has a route (tun0)``."""
         return f"{self.subnet}, to which {host} has a route" + (f" ({self.device})" if self.device else "")
+
+
+def overlapping_route(subnet: IPv4Network, routes: Iterable[HostRoute]) -> HostRoute | None:
+    """Returns the first of a host's routes that keeps the host from setting up a network with this subnet."""
+    for route in routes:
+        if subnet.overlaps(IPv4Network(route.subnet)):
+            return route
+    return None
 
 
 #: How many of its listening ports and routes a node reports at most: the lowest, and the widest. More are refused.

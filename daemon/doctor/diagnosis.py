@@ -23,6 +23,8 @@ MAX_APART_S = 3600.0
 NOTED_APART_S = 5.0
 OLDEST_ENGINE = (20, 10)
 _DNS_PORT = 53
+#: Consults the host's own routes after pyswarm's rules, and before those of Tailscale and wg-quick.
+_LOCAL_ROUTES_FIRST = "ip rule add priority 5000 lookup main suppress_prefixlength 0"
 _ANYWHERE = ("0.0.0.0", "*", "[::]")  # noqa: S104 - as `ss` prints it
 
 
@@ -330,7 +332,13 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
 
 
 def _names(facts: Facts) -> Iterator[Problem]:
-    if facts.failed_lookups and not facts.conntrack.is_full:
+    if facts.failed_lookups and facts.diverting_device:
+        yield _broken(
+            f"{facts.failed_lookups[0]}: a route through {facts.diverting_device}, such as a VPN's default route, "
+            "takes the packets for this host's containers. Let the VPN leave local networks alone, or run "
+            f"'{_LOCAL_ROUTES_FIRST}' now and at each boot"
+        )
+    elif facts.failed_lookups and not facts.conntrack.is_full:
         yield _broken(
             f"{facts.failed_lookups[0]}: the host's firewall must accept TCP and UDP to {RESOLVER_ADDR} port "
             f"{_DNS_PORT} on the interfaces pswgw, pswb* and docker_gwbridge"

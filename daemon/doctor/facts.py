@@ -121,5 +121,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     interfaces: tuple[str, ...] = ("eth0",)
     #: What failed when tasks on this host looked up a name.
     failed_lookups: tuple[str, ...] = ()
+    #: The device, such as a VPN's, that gets the packets for this host's containers instead of their bridge.
+    diverting_device: str = ""
     disks: tuple[DiskSpace, ...] = ()
     managers: tuple[ManagerFacts, ...] = ()

@@ -13,17 +13,19 @@ from typing import Any
 import aiohttp
 from cryptography import x509
 
-from pyswarm.agent.engine import DockerEngine, EngineError
+from pyswarm.agent.engine import ContainerInfo, DockerEngine, EngineError
 from pyswarm.agent.engine.endpoints import EGRESS
 from pyswarm.agent.host.facts import routes_now
 from pyswarm.common.docker.engine_settings import engine_settings
 from pyswarm.common.drbd.kernel_module import find_drbd, module_version
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, PyswarmError
+from pyswarm.common.network.host_addresses import is_local_interface
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.system.programs import VOLUME_PACKAGES, find_program
 from pyswarm.common.types import ENGINE_NETWORKS
 from pyswarm.daemon.addresses import (
     DEFAULT_PORT,
+    addrs_for_joining,
     choose_advertise_addr,
     choose_manager_addrs,
     host_addresses,
@@ -38,6 +40,7 @@ from pyswarm.daemon.doctor.programs import (
     listeners_in,
     missing_features,
     output_of,
+    route_device,
     wireguard,
 )
 from pyswarm.daemon.membership import preflight
@@ -88,15 +91,17 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         membership_error = str(exc)
     info = await _daemon_info(folders) if daemon_pid else {}
     engine = await _engine(options.engine)
-    addr, address_error = _address(options, membership)
+    addr, address_error = await asyncio.to_thread(_address, options, membership, managers)
     own_addrs = tuple(found.addr for found in host_addresses())
     room_bytes = _overlay_mtu(addr)
     packet_bytes = (min(options.mtu or room_bytes, room_bytes) or 1450) + overhead_bytes(addr)
     others = [each for each in membership.managers if each != membership.manager_addr] if membership else []
     data_path_addr = membership.separate_data_path_addr if membership else ""
     # With a data path of their own, containers' packets need not fit the path to the managers.
-    to_managers_bytes = 0 if data_path_addr else packet_bytes
+    # Until the host's address is chosen, the size of its packets is not known.
+    to_managers_bytes = 0 if data_path_addr or not addr else packet_bytes
     peers = await _peer_addrs() if membership else []
+    containers = await _running_tasks(options.engine) if info and membership and not engine.error else []
     firewalls = await asyncio.to_thread(read_firewalls, with_sets=True)
     return Facts(
         hostname=socket.gethostname(),
@@ -148,7 +153,8 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
         kernel_release=os.uname().release,
         can_filter_bridges=await asyncio.to_thread(can_filter_bridges),
         interfaces=outer_interfaces(),
-        failed_lookups=await _failed_lookups(options.engine) if info and membership and not engine.error else (),
+        failed_lookups=await _failed_lookups(containers),
+        diverting_device=await asyncio.to_thread(_diverting_device, containers),
         disks=tuple(_disks([options.data_dir, *engine.settings.get("Docker Root Dir", [])])),
         managers=tuple(
             await asyncio.gather(*(check_manager(each, to_managers_bytes) for each in (*others, *managers)))
@@ -227,29 +233,45 @@ async def _engine(url: str) -> EngineFacts:
     )
 
 
-async def _failed_lookups(url: str) -> tuple[str, ...]:
-    """Resolves names from inside this host's tasks on overlay networks, and describes the failures."""
-    engine, tasks = DockerEngine(url), []
+async def _running_tasks(url: str) -> list[ContainerInfo]:
+    """Returns the running containers of this host's tasks on overlay networks."""
+    engine, containers = DockerEngine(url), []
     try:
         for listed in await engine.all_of_ours():
             with suppress(EngineError):  # it was removed meanwhile
                 container = await engine.inspect(listed.name) if listed.running else listed
                 if container.pid and container.macs.keys() - {EGRESS, *ENGINE_NETWORKS}:
-                    name = container.name.removesuffix(f".{container.task_id}")
-                    tasks.append(RunningContainer(name, container.pid, frozenset(container.macs)))
+                    containers.append(container)
     except EngineError:
-        return ()
+        return []
     finally:
         await engine.close()
+    return containers
+
+
+async def _failed_lookups(containers: Sequence[ContainerInfo]) -> tuple[str, ...]:
+    """Resolves names from inside the containers, and describes the failures."""
+    tasks = []
+    for container in containers:
+        name = container.name.removesuffix(f".{container.task_id}")
+        tasks.append(RunningContainer(name, container.pid, frozenset(container.macs)))
     return tuple(await failed_lookups(tasks))
 
 
-def _address(options: Options, membership: Membership | None) -> tuple[str, str]:
+def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
+    """Returns the device, such as a VPN's, to which this host wrongly routes the packets for its containers."""
+    addrs = [container.egress_addr for container in containers if container.egress_addr]
+    device = route_device(addrs[0]) if addrs else ""
+    return "" if is_local_interface(device) else device
+
+
+def _address(options: Options, membership: Membership | None, managers: Sequence[str]) -> tuple[str, str]:
     """Returns the address at which containers' traffic reaches this host, or would, and why there is none."""
     if membership is not None:
         return membership.effective_data_path_addr, ""
     try:
-        return choose_advertise_addr(options.advertise_addr, host_addresses(), alone=True), ""
+        found = host_addresses() if options.advertise_addr else addrs_for_joining(managers, options.listen_addr)
+        return choose_advertise_addr(options.advertise_addr, found, alone=True), ""
     except InvalidArgument as exc:
         return "", str(exc)
 

@@ -1,14 +1,18 @@
-"""The faults of a host's own network that make probes fail although no firewall blocks them: a full connection
-tracking table, and an address that two machines have. Pure."""
+"""The faults of a host's own network for which no firewall is to blame. Pure.
+
+They are a full connection tracking table, an address that two machines have, and a route that covers a network.
+"""
 
 from collections.abc import Iterator, Mapping
 
 from pyswarm.common.command_lines import command_line
-from pyswarm.common.types import Node, NodeState
+from pyswarm.common.types import HostRoute, Network, Node, NodeState, TaskState
 from pyswarm.common.types.conntrack import ConntrackUsage
+from pyswarm.common.types.node import overlapping_route
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.consensus.state.invariants import network_of
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr
 
@@ -20,6 +24,8 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
         for node_id, report in reports.items()
         if (node := view.nodes.get(node_id)) is not None and node.status.state is NodeState.READY
     ]
+    for problem in _covered_networks(view):
+        yield set(), problem
     contested: set[str] = set()
     for holder, report in ready:
         for owner in filter(None, map(view.nodes.get, report.has_addrs_of)):
@@ -33,6 +39,36 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _addr_problem(node, title, cause, "Give that machine another address.")
         if report.conntrack.is_nearly_full:
             yield {node.id} if report.conntrack.is_full else set(), _conntrack_problem(node, report.conntrack)
+
+
+def _covered_networks(view: View) -> Iterator[Problem]:
+    """Yields a warning for each network whose tasks run on a host with a route into the network's subnet."""
+    for network in view.networks.values():
+        if not network.subnet:
+            continue
+        tasks = view.tasks.by_network(network.id)
+        for node_id in {task.node_id for task in tasks if task.status.state is TaskState.RUNNING}:
+            node = view.nodes.get(node_id)
+            if node is None or node.status.state is not NodeState.READY:
+                continue
+            if route := overlapping_route(network_of(network.subnet), node.description.routes):
+                yield _route_problem(node, network, route)
+
+
+def _route_problem(node: Node, network: Network, route: HostRoute) -> Problem:
+    name = node_name(node)
+    return Problem(
+        id=f"network/{node.id}/route/{network.id}",
+        severity=Severity.WARNING,
+        kind="network",
+        name=name,
+        title=f"A route of {name} overlaps with the network {network.spec.name}",
+        cause=f"The network's subnet {network.subnet} overlaps with {route.described_for(name)}. Its tasks "
+        f"on {name} still run, but cannot start again there after a reboot, or after they have all stopped.",
+        remedy=f"Remove that route on {name}, for example by having its VPN no longer accept the route. Or "
+        "remove the network with its services, and deploy them again: a new network without a fixed subnet avoids "
+        "all routes.",
+    )
 
 
 def _is_conflict(holder: Node, owner: Node) -> bool:

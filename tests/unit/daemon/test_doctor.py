@@ -84,6 +84,10 @@ BROKEN = {
         member(managers=(ManagerFacts(addr="192.0.2.2:2377", error="refused", is_refused=True),)),
         "if it is locked, run 'pyswarm swarm unlock'",
     ),
+    "names behind a VPN": (
+        member(failed_lookups=("web.1 cannot",), diverting_device="tailscale0"),
+        "web.1 cannot: a route through tailscale0, such as a VPN's default route",
+    ),
     "names": (member(failed_lookups=("web.1 cannot",)), "web.1 cannot: the host's firewall must accept"),
     "conntrack, not the firewall": (
         member(conntrack=ConntrackUsage(990, 1000), failed_lookups=("web.1 cannot",)),

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.state_objects import network
 from support.status_world import NOW, node, status_of, view_of
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.types import Node
+from pyswarm.common.types import HostRoute, Node, Task, TaskNetwork, TaskState, TaskStatus
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths
 from pyswarm.manager.monitoring.status.observer import NodeObserver
@@ -40,6 +41,29 @@ def said(*nodes: Node, **reports: HostNetwork) -> list[tuple[str, str]]:
 )
 def test_the_table_is_named_from_80_percent_on(entries: int, limit: int, expected: list[tuple[str, str]]) -> None:
     assert said(H1, H2, h2=HostNetwork(ConntrackUsage(entries, limit))) == expected
+
+
+@pytest.mark.parametrize(
+    ("route", "task_host", "state", "is_named"),
+    [
+        ("10.0.0.0/16", H2, TaskState.RUNNING, True),
+        ("10.0.1.128/25", H2, TaskState.RUNNING, True),
+        ("10.1.0.0/16", H2, TaskState.RUNNING, False),
+        ("10.0.0.0/16", H1, TaskState.RUNNING, False),
+        ("10.0.0.0/16", H2, TaskState.SHUTDOWN, False),
+    ],
+)
+def test_a_route_that_covers_a_network_is_named_while_its_tasks_run(
+    route: str, task_host: Node, state: TaskState, is_named: bool
+) -> None:
+    routed = replace(H2, description=replace(H2.description, routes=(HostRoute(route, "vpn0"),)))
+    task = Task(
+        id="t", node_id=task_host.id, status=TaskStatus(state=state), networks=(TaskNetwork("n", "10.0.1.3/24"),)
+    )
+    problems = status_of(H1, routed, network("n", "shop", "10.0.1.0/24", 4097), task).problems
+    expected = [("warning", "A route of h2 overlaps with the network shop")] if is_named else []
+    assert [(problem.severity.value, problem.title) for problem in problems] == expected
+    assert all(f"{route}, to which h2 has a route (vpn0)" in problem.cause for problem in problems)
 
 
 def test_a_shared_address_is_one_problem_whoever_reports_it() -> None:
