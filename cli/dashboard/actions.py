@@ -1,4 +1,4 @@
-"""The changes that the page can make to services and nodes.
+"""The changes that the page can make to services, nodes and volumes.
 
 The page never sends a spec: it could then change anything, and JavaScript would round large numbers in it.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
@@ -67,7 +68,18 @@ def set_availability(request: Request) -> None:
         change_node(client, request.params["ref"], put)
 
 
+def back_up(request: Request) -> Any:
+    """Starts a backup as ``volume backup`` does. The name is in the query, because that of a path has slashes."""
+    query = request.query
+    name = query.pop("name", "")
+    if name in ("", ".", ".."):
+        raise UsageError("name must be that of a volume or a path")
+    with request.swarm.client() as client:
+        return client.request("POST", f"/pyswarm/volumes/{quote(name, safe='')}/backup", query)
+
+
 ROUTES = (
+    Route("POST", "/backup", back_up),
     Route("POST", "/services/{ref}/scale", scale),
     Route("POST", "/services/{ref}/restart", restart),
     Route("POST", "/services/{ref}/rollback", roll_back),

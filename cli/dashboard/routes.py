@@ -33,7 +33,6 @@ PASSED_ON = (
     "GET /pyswarm/notify",
     "GET /pyswarm/networks/paths",
     "GET /pyswarm/projects/{name}/deployments",
-    "POST /pyswarm/volumes/{name}/backup",
     "POST /pyswarm/domains/renew",
 )
 #: Short, as the request of a page that was closed waits as long.

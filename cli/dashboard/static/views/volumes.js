@@ -61,7 +61,7 @@ function copyElsewhere({ Pyswarm: { Protection } }) {
 const BackUp = ({ volume, isBusy }) => html`
   <${Action} label="Back up" title="Back up ${refOf(volume)}" command=${command("pyswarm", "volume", "backup", refOf(volume))}
     disabled=${isBusy && "Another operation on this volume is running"} done="The backup has started."
-    run=${() => post(`/pyswarm/volumes/${encodeURIComponent(volume.Name)}/backup`, { query: { node: volume.Pyswarm.NodeID, "max-pause": "5m" } })}>
+    run=${() => post("/backup", { query: { name: volume.Name, node: volume.Pyswarm.NodeID, "max-pause": "5m" } })}>
     ${volume.Pyswarm.Usage?.FileSystem === "btrfs"
       ? html`<p>The backup is read from a snapshot, so tasks keep running.</p>`
       : html`<p class="notice warning">This volume has no snapshots. Containers that write to it are paused while the last changes are copied, for up to 5 minutes.</p>`}
