@@ -29,20 +29,16 @@ class RebootEffects:
 
     def __init__(self, view: View, rebooted_ids: Set[str]) -> None:
         self._rebooted_ids = rebooted_ids
-        services = _disturbed_services(view, rebooted_ids)
-        self._service_ids = {service.id for service in services}
-        self._domain_names = {domain.name for service in services for domain in service.endpoint.domains}
+        self._service_ids = {service.id for service in _disturbed_services(view, rebooted_ids)}
 
     def explain(self, problem: Problem, node_ids: Collection[str]) -> bool:
         """Whether the reboots cause a problem. ``node_ids`` are the nodes that the problem is about."""
         _, subject, aspect = [*problem.id.split("/", 2), "", ""][:3]
         if problem.id == INACTIVE_PROBLEM_ID and not node_ids:
             return True
-        if problem.kind == "service":
+        if problem.kind in ("service", "domain"):
+            # The ID of a problem with a domain's requests names the service, unlike that of a certificate.
             return subject in self._service_ids
-        if problem.kind == "domain":
-            is_about_requests = aspect != "" and not aspect.startswith("zone")
-            return is_about_requests and problem.name in self._domain_names
         if problem.kind == "backup" and problem.id.endswith("/copy"):
             return True
         return aspect != "disk" and not self._rebooted_ids.isdisjoint(node_ids)

@@ -22,9 +22,7 @@ from pyswarm.common.types import (
     TaskStatus,
     timestamp,
 )
-from pyswarm.common.types.domain import Domain
 from pyswarm.common.types.notify import Alert, Notifications, NotifyTarget, RebootSilence
-from pyswarm.common.types.service import Endpoint
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
@@ -60,9 +58,8 @@ def view() -> LiveView:
         view.tables["node"].put(node)
     for name in ("shop_db", "shop_web", "blog_web"):
         stack = name.partition("_")[0]
-        domains = (Domain(name=f"{stack}.example.org"),) if name.endswith("web") else ()
         spec = ServiceSpec(name=name, labels={STACK_LABEL: stack})
-        view.tables["service"].put(Service(id=name, spec=spec, endpoint=Endpoint(domains=domains)))
+        view.tables["service"].put(Service(id=name, spec=spec))
     for stored_task in (
         task("shop_db", 1, "n1", TaskState.SHUTDOWN),
         task("shop_db", 1, "", TaskState.PENDING, 1),
@@ -100,10 +97,10 @@ def observed(timers: alerts.Timers, found: Problem, view: LiveView, now_s: int) 
         ("service/shop_db", "shop_db", True),
         ("service/shop_web", "shop_web", True),
         ("service/blog_web", "blog_web", False),
-        ("domain/shop.example.org/errors", "shop.example.org", True),
+        ("domain/shop_web/requests", "shop.example.org", True),
         ("domain/shop.example.org", "shop.example.org", False),
         ("domain/shop.example.org/zone", "shop.example.org", False),
-        ("domain/blog.example.org/errors", "blog.example.org", False),
+        ("domain/blog_web/requests", "blog.example.org", False),
         ("swarm/notify/mail", "", False),
     ],
 )
@@ -115,7 +112,7 @@ def test_which_problems_wait_for_the_reboot(
 
 
 def test_a_problem_that_outlasts_its_cause_waits_until_the_silence_ends(view: LiveView) -> None:
-    errors = problem("domain/shop.example.org/errors", "shop.example.org")
+    errors = problem("domain/shop_web/requests", "shop.example.org")
     timers = observed(alerts.Timers(0), errors, view, 10)
     view.tables["task"].put(task("shop_db", 1, "n1", TaskState.RUNNING, 1))
 
