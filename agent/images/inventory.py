@@ -86,6 +86,6 @@ class NodeImages:
         if space is not None and space.free_bytes < 2 * image.size_bytes + KEEP_FREE_BYTES:
             raise FailedPrecondition("its disk has too little free space")
         if image.key:
-            await self._images.take_copy(image.name, image.key, progress)
+            await self._images.take_copy(image, progress)
         elif await store.find(image.name) is None:
             await self._engine.pull_image(image.name, image.auth)

@@ -34,7 +34,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ImageArrival, ImageOrder, ImageQuery, Task
-from pyswarm.common.types.image import COMING, FAILED, THERE
+from pyswarm.common.types.image import COMING, FAILED, THERE, WantedImage
 from pyswarm.proto.errors import error_from_rpc
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
@@ -190,13 +190,15 @@ class SwarmImages:
         key = self.brought.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None
 
-    async def take_copy(self, name: str, key: str, progress: "Progress") -> None:
-        """Gets an image that no task needs here yet. An image that was made or loaded here keeps the name."""
+    async def take_copy(self, image: WantedImage, progress: "Progress") -> None:
+        """Gets an image that no task needs here yet. An image that was made or loaded here keeps the name, and a
+        copy for a rollback never gets the name."""
         async with self._taking:
-            if await self._store.find(name, key) is None:
-                present = await self._store.find(name)
-                named = present is None or self.brought.is_received(name, present)
-                await self._take(pb.DescribeImageRequest(image=name, key=key), progress, named=named)
+            if await self._store.find(image.name, image.key) is None:
+                present = await self._store.find(image.name)
+                is_name_free = present is None or self.brought.is_received(image.name, present)
+                request = pb.DescribeImageRequest(image=image.name, key=image.key)
+                await self._take(request, progress, named=is_name_free and not image.is_for_rollback)
 
     # --- what users push ---
 

@@ -68,6 +68,9 @@ class WantedImage(Object, frozen=True):
     key: str = ""
     size_bytes: int = 0
     auth: RegistryAuth = RegistryAuth()
+    #: Whether only a rollback needs the image. The copy then does not get the name, under which Docker Compose
+    #: would start that earlier release.
+    is_for_rollback: bool = False
 
 
 class ImagePush(Object, frozen=True):

@@ -204,7 +204,7 @@ def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
     found = []
     for spec in protected_specs(view):
         if is_local(spec):
-            image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key)
+            image = WantedImage(name=with_tag(spec.image), key=spec.pyswarm.image_key, is_for_rollback=True)
         elif needs_reserve(spec):
             image = WantedImage(name=spec.image, auth=login_for(view.cluster, spec.image))
         else:

@@ -103,6 +103,31 @@ async def test_a_copy_leaves_the_name_to_the_hosts_own_image(tmp_path: Path) -> 
         assert (hosts["w1"].store.key(APP), bool(await hosts["w1"].store.find(APP, key))) == (own, True)
 
 
+@pytest.mark.parametrize("has_last_image", [True, False])
+async def test_a_copy_for_a_rollback_does_not_get_the_name(tmp_path: Path, has_last_image: bool) -> None:
+    async with swarm(tmp_path, workers=1) as (hosts, upkeep):
+        store, worker = hosts.cluster.store, hosts["w1"].store
+        old_key = hosts["m1"].store.add(APP, BASE)
+        service, _ = await hosts.service(name="web")
+        spec = DeploymentSpec(name="app", services=(store.view.services.find(service.id).spec,))
+        healthy = Deployment(id="app/1", number=1, spec=spec, state=DeploymentState.HEALTHY)
+        await store.update(lambda tx: tx.create(healthy))
+        last_key = await rebuilt(hosts, service, TOP)
+        if has_last_image:
+            await settled(upkeep)
+        await hosts.cluster.client().remove_service(service.id)
+
+        while True:
+            plan = await upkeep.copy(await upkeep.inventories())
+            if not plan.arrivals:
+                break
+            await asyncio.sleep(0.02)
+
+        assert await worker.find(APP, old_key) is not None
+        named = await worker.find(APP)
+        assert (named and named.content.key) == (last_key if has_last_image else None)
+
+
 async def test_copies_go_when_no_rollback_needs_them_and_a_users_builds_stay(tmp_path: Path) -> None:
     async with swarm(tmp_path, workers=1) as (hosts, upkeep):
         keys = [hosts["m1"].store.add(APP, BASE)]
