@@ -179,7 +179,8 @@ class Planner:
         mounted = {one for name in specs.keys() - choices.left_out for one in mounted_volumes(specs[name])}
         mounted -= {seed.directory.volume for seed in self._seeds}
         self._directories = [one for name, one in translation.storage.directories.items() if name in mounted]
-        self._editor = Editor(client, present, resend=bool(choices.forced), keep=choices.keep_existing)
+        keys = {service_name(project.name, key): key for key in project.model["services"]}
+        self._editor = Editor(client, present, keys, resend=bool(choices.forced), keep=choices.keep_existing)
         self._live_copies: list[LiveCopy] = []
         if moved_in.paths:
             volumes = self._volumes or complete_volumes(client)

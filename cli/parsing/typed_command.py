@@ -1,5 +1,6 @@
 """Spells the running command as the user has typed it, so that a suggestion acts on the same swarm and project."""
 
+import os
 from typing import Any
 
 import click
@@ -27,6 +28,16 @@ def typed_compose() -> str:
 def typed_up() -> str:
     """Returns ``up`` without options of its own, after the typed options of ``pyswarm`` and ``compose``."""
     return command_line(typed_compose(), "up")
+
+
+def typed_path(path: str) -> str:
+    """Returns an absolute path of this machine as a user would type it in the working directory. A path in the
+    files, such as ``./conf``, is relative to the project's directory, which may be another one."""
+    try:
+        directory = os.path.join(os.getcwd(), "")
+    except FileNotFoundError:
+        return path
+    return f"./{path.removeprefix(directory)}" if path.startswith(directory) else path
 
 
 def _arguments_of(context: click.Context) -> list[str | Option]:

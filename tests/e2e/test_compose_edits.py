@@ -48,6 +48,11 @@ def test_code_arrives_and_data_stays(cluster: Cluster, tmp_path: Path) -> None:
         # The database has written its file only when it was stopped.
         assert "is data, as a container has changed rows" in said
         assert (read("app", "/tmp/loaded"), read("db", "/data/rows")) == ("two", "saved")
+        # The suggested command works although the working directory is not the project's.
+        (project / "data/notes").write_text("copied")
+        suggested = said.partition("copy a file into it with ")[2].splitlines()[0].strip("'")
+        cluster.lab.sh(cluster.ask, "sh", "-c", suggested.replace("FILE", "notes"))
+        assert read("db", "/data/notes") == "copied"
 
         project = shutil.copytree(project, tmp_path / "clone", copy_function=shutil.copy)
         assert "Updating" not in compose("up")

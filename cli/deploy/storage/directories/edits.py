@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import os
+import posixpath
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
@@ -18,12 +19,13 @@ from pyswarm.cli.deploy.storage.directories import baseline as rules
 from pyswarm.cli.deploy.storage.directories.baseline import Baseline, Decision
 from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
-from pyswarm.cli.parsing.typed_command import typed_compose
+from pyswarm.cli.parsing.typed_command import typed_compose, typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.errors import InvalidArgument, UpdateOutOfSequence
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import MAX_BASELINE_BYTES, BaselineInfo
@@ -71,14 +73,25 @@ def mounted_volumes(spec: Mapping[str, Any]) -> set[str]:
 
 
 class Editor:
-    """``deployed`` are the project's services. With ``resend`` a volume also gets the files of which it has an
-    earlier version. With ``keep`` nothing is sent. All methods raise CliError."""
+    """Plans and sends the edits in directories. All methods raise CliError.
+
+    ``deployed`` are the project's services, and ``keys`` are their names in the files, both by their names in the
+    swarm. With ``resend`` a volume also gets the files of which it has an earlier version. With ``keep`` nothing
+    is sent.
+    """
 
     def __init__(
-        self, client: Client, deployed: Mapping[str, Service], *, resend: bool = False, keep: bool = False
+        self,
+        client: Client,
+        deployed: Mapping[str, Service],
+        keys: Mapping[str, str],
+        *,
+        resend: bool = False,
+        keep: bool = False,
     ) -> None:
         self._client = client
         self._deployed = deployed
+        self._keys = keys
         self._resend = resend
         self._keep = keep
 
@@ -179,7 +192,9 @@ class Editor:
         is_original = info.is_original and INNER_LABEL in info.labels
         first = rules.first(local.entries, found, info.epoch, is_original=is_original)
         edits = self._edits(directory, info, local, None, Decision(first))
-        return edits._replace(warnings=[_is_data(directory, first)]) if first.data and not is_new else edits
+        if first.data and not is_new:
+            return edits._replace(warnings=[self._data_warning(directory, info, first)])
+        return edits
 
     def _edits(
         self, directory: Directory, info: BaselineInfo, local: Scan, stored: Baseline | None, decision: Decision
@@ -193,8 +208,29 @@ class Editor:
         content = _content(decision.baseline) if decision.sent or decision.baseline != stored else b""
         if len(content) > MAX_BASELINE_BYTES:
             return _unsent(directory, "the list of its files is too long")
-        warnings = list(_warnings(directory, local, decision))
+        warnings = list(_warnings(directory, decision))
+        if _has_edits_beside_data(local, decision.baseline):
+            warnings.insert(0, self._data_warning(directory, info, decision.baseline))
         return Edits(directory, warnings, decision, local, content, info.version, (*sorted(users),), (*reruns,))
+
+    def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: Baseline) -> str:
+        """Returns the warning for a directory whose volume is data, with the command that copies a file there."""
+        source = typed_path(os.path.join(directory.path, "FILE"))
+        copy = quoted_command(typed_compose(), "cp", source, self._writable_place(directory))
+        return (
+            f"edits in {directory.portable} are not sent: its volume {info.hostname}/{directory.volume} is data, "
+            f"as {baseline.data}; copy a file into it with {copy}"
+        )
+
+    def _writable_place(self, directory: Directory) -> str:
+        """Returns ``SERVICE:PATH`` for a service that can write to the directory's volume. Jobs come last, as
+        ``compose cp`` needs a task that runs."""
+        services = [(name, self._deployed[name]["Spec"]) for name in self._keys if name in self._deployed]
+        for name, spec in sorted(services, key=lambda service: is_job(mode_of(service[1]))):
+            for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+                if mount.get("Source") == directory.volume and not mount.get("ReadOnly"):
+                    return f"{self._keys[name]}:{posixpath.join(unescaped(mount['Target']), 'FILE')}"
+        return "SERVICE:PATH"
 
     def _info(self, directory: Directory) -> BaselineInfo:
         return msgspec.convert(self._client.request("GET", _path(directory, "baseline")), BaselineInfo)
@@ -223,19 +259,15 @@ def _unsent(directory: Directory, why: str) -> Edits:
     return Edits(directory, [f"edits in {directory.portable} are not sent: {why}"])
 
 
-def _is_data(directory: Directory, baseline: Baseline) -> str:
-    copy = quoted_command(typed_compose(), "cp", f"{directory.portable}/FILE", "SERVICE:PATH")
-    return (
-        f"edits in {directory.portable} are not sent: its volume {directory.volume} is data, as {baseline.data}; "
-        f"copy a file into it with {copy}"
-    )
+def _has_edits_beside_data(local: Scan, baseline: Baseline) -> bool:
+    """Returns whether the volume is data, and the directory has changed since the volume was filled."""
+    if not baseline.data or rules.is_empty(local.entries):
+        return False
+    return rules.fingerprint(local.entries) != baseline.fingerprint
 
 
-def _warnings(directory: Directory, local: Scan, decision: Decision) -> Iterator[str]:
+def _warnings(directory: Directory, decision: Decision) -> Iterator[str]:
     baseline, portable = decision.baseline, directory.portable
-    entries = local.entries
-    if baseline.data and not rules.is_empty(entries) and rules.fingerprint(entries) != baseline.fingerprint:
-        yield _is_data(directory, baseline)
     for names, text in (
         (decision.kept, "not sent, as containers have their own"),
         (

@@ -22,6 +22,7 @@ from pyswarm.cli.deploy.storage.directories import live_baseline as rules
 from pyswarm.cli.deploy.storage.directories.live_baseline import Edit, HostFile, LiveBaseline, LiveState, LocalFile
 from pyswarm.cli.deploy.storage.directories.live_copies import LiveCopy, has_files, read_files
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
+from pyswarm.cli.parsing.typed_command import typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
@@ -331,7 +332,7 @@ def _send_command(command: str, copy: LiveCopy, names: Iterable[bytes]) -> str:
 
 def _scp_advice(copy: LiveCopy) -> str:
     suffix = "/FILE" if os.path.isdir(copy.local_path) else ""
-    return f"copy an edit with {quoted_command('scp', copy.portable + suffix, copy.ref + suffix)}"
+    return f"copy an edit with {quoted_command('scp', typed_path(copy.local_path + suffix), copy.ref + suffix)}"
 
 
 def _shown(copy: LiveCopy, names: Sequence[bytes]) -> str:
