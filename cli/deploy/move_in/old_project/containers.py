@@ -20,6 +20,7 @@ from pyswarm.cli.deploy.move_in.record import Move, OldContainer
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
+from pyswarm.common.docker.ownership import is_own_network
 from pyswarm.common.text import escaped
 
 #: Longer than any ``stop_grace_period``, which the engine applies.
@@ -130,10 +131,10 @@ class OldProject:
             self._engine.delete(f"/containers/{container_id}", v="0")
 
     def _restore_bridge(self, bridge: Mapping[str, Any]) -> str:
-        """Creates a bridge again unless it still exists, and returns its ID."""
+        """Creates a bridge again unless it still exists or a user has created it again, and returns its ID."""
         for network in self._engine.get("/networks"):
             if network["Name"] == bridge["Name"]:
-                if (network["Labels"] or {}) == bridge.get("Labels", {}):
+                if not is_own_network(network["Labels"] or {}):
                     return str(network["Id"])
                 # This is the bridge of the overlay network, which the agent removes only after a while.
                 with _unless_status(HTTPStatus.NOT_FOUND):

@@ -13,7 +13,9 @@ from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
+from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
 from pyswarm.cli.deploy.move_in.old_project.way_back import has_left
+from pyswarm.cli.deploy.move_in.record import Move
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
     COMPOSE_SERVICE_LABEL,
@@ -22,6 +24,7 @@ from pyswarm.common.docker.foreign import (
     ForeignMount,
     ForeignQuery,
 )
+from pyswarm.common.docker.labels import NETWORK_LABEL
 
 ANONYMOUS = "a" * 64
 
@@ -118,3 +121,30 @@ def test_there_is_no_way_back_to_data_that_has_failed_over(name: str, node_id: s
     volume = {"Name": name, "Pyswarm": {"NodeID": node_id, "Claims": [{"ServiceName": "shop_web"}]}}
     client: Any = SimpleNamespace(get=lambda _path: {"Volumes": [volume]})
     assert has_left(client, "shop", home) is expected
+
+
+@pytest.mark.parametrize(
+    ("labels", "changes"),
+    [({NETWORK_LABEL: "overlay"}, ["DELETE /networks/found", "POST /networks/create"]), (None, [])],
+)
+def test_the_way_back_replaces_a_network_only_if_it_is_the_swarms(
+    shop: Path, labels: dict[str, str] | None, changes: list[str]
+) -> None:
+    answers = {
+        "/networks": [{"Name": "shop_default", "Id": "found", "Labels": labels}],
+        "/networks/create": {"Id": "new"},
+        "/version": {"ApiVersion": "1.41"},
+    }
+    requests = []
+
+    def request(method: str, path: str, *_arguments: object, **_options: object) -> Any:
+        endpoint = path.removeprefix("/pyswarm/nodes/n1/engine")
+        requests.append(f"{method} {endpoint}")
+        return answers.get(endpoint)
+
+    client: Any = SimpleNamespace(request=request, delete=lambda path: request("DELETE", path))
+    bridge = {"Name": "shop_default", "Labels": {"com.docker.compose.project": "shop"}}
+
+    OldProject(client, with_volumes(shop), Move("n1", (), (bridge,), {}, {}, ())).restore()
+
+    assert [line for line in requests if not line.startswith("GET")] == changes
