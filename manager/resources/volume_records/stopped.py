@@ -6,7 +6,13 @@ from pyswarm.common.types import Task, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import later_epoch_command, moved_since_restore, volume_ref
+from pyswarm.manager.resources.volume_records.copies import (
+    later_epoch_command,
+    moved_since_restore,
+    newest_copy,
+    remedies,
+    volume_ref,
+)
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 from pyswarm.manager.resources.volume_records.outdated import can_set_aside, outdated_copies, outdated_paths
 from pyswarm.manager.resources.volume_records.stranded import is_gone
@@ -47,15 +53,22 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
 
 
 def _later_host(view: View, volume: Volume, backup: Backup) -> str:
+    """Returns why a path of a restored swarm waits, and the ways on that the present nodes allow."""
     ref, hostname = volume_ref(view, volume), backup.spec.hostname
+    readable = newest_copy(view, volume)
     if any(not node.status.is_away for node in view.nodes.named(hostname)):
-        command = quoted_command("pyswarm volume adopt", on_host(hostname, volume.spec.name))
+        adopt = quoted_command("pyswarm volume adopt", on_host(hostname, volume.spec.name))
+        ways = [f"continue with that data by {adopt}"]
+    elif readable is not None and readable.backup is not None and readable.backup.spec.hostname == hostname:
+        restore = quoted_command("pyswarm volume restore --replace", readable.backup.original_id, ref)
+        ways = [f"continue with that data by {restore}"]
     else:
-        command = quoted_command("pyswarm volume restore --replace", backup.original_id, ref)
-    return (
-        f"as {hostname} has had it since the backup of the swarm: continue with that data by {command}, or "
-        f"keep the earlier data with {quoted_command('pyswarm volume adopt', ref)}"
-    )
+        ways = [f"bring back {hostname} or a host with its backups"]
+        if is_gone(view, volume.node_id):
+            ways.append(f"otherwise {remedies(view, volume)}")
+    if not is_gone(view, volume.node_id):
+        ways.append(f"or keep the earlier data with {quoted_command('pyswarm volume adopt', ref)}")
+    return f"as {hostname} has had it since the backup of the swarm: {', '.join(ways)}"
 
 
 def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:
