@@ -116,6 +116,9 @@ _VOLUME = {
     "move": Entry("commands.volume.move", "move", "Move a volume and its tasks to another node"),
     "prune": Entry("commands.volume.commands", "prune", "Remove unused volumes"),
     "restore": Entry("commands.backup.commands", "restore", "Create a volume from a backup or an archive"),
+    "restore-unsent": Entry(
+        "commands.volume.unsent", "restore_unsent", "Go back to the data that a failover has left on a node"
+    ),
     "rm": Entry("commands.volume.commands", "rm", "Remove one or more volumes", "remove"),
     "update": Entry("commands.volume.commands", "update", "Change the size or other settings of a volume"),
 }

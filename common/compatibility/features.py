@@ -122,3 +122,5 @@ PATHS_IN_PLACE: Final = 6
 REBOOT_SILENCES: Final = 6
 #: A zone remembers the names that its provider has refused, and those that bypass a proxied wildcard.
 ZONE_FINDINGS: Final = 6
+#: The swarm remembers which outdated copies of paths have unsent writes, and returns the unsent data of a task.
+UNSENT_DATA: Final = 6

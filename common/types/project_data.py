@@ -32,6 +32,14 @@ class ProjectRestoreRequest(Object, frozen=True):
     stay_stopped: bool = False
 
 
+class UnsentRestoreRequest(Object, frozen=True):
+    """Names the unsent data of one task as ``NODE/VOLUME`` or ``NODE:/PATH``, and a backup of each in the same
+    order. A request for the plan has no backups."""
+
+    copies: tuple[str, ...] = ()
+    backups: tuple[str, ...] = ()
+
+
 class Part(Object, frozen=True):
     """A volume or path with its host. Its backup has all that was written before ``at``."""
 
@@ -40,6 +48,8 @@ class Part(Object, frozen=True):
     at: datetime | None = None
     #: Why nothing is done with it; empty otherwise.
     reason: str = ""
+    #: The unsent data that it gets, with its host.
+    unsent: str = ""
 
 
 class ProjectData(Object, frozen=True):
@@ -53,3 +63,5 @@ class ProjectData(Object, frozen=True):
     waits_for: str = ""
     #: The parts that are mount points, whose backups are restored while the project is stopped.
     mount_points: tuple[str, ...] = ()
+    #: The project that is stopped while unsent data returns. Empty unless all its services are in one project.
+    project: str = ""

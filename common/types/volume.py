@@ -121,6 +121,8 @@ class OutdatedCopy(Object, frozen=True):
     epoch: int = 0
     #: Until when the node is known to have run. Its host may join again as another node.
     seen_at: datetime = EPOCH
+    #: Of a path: it has writes that the volume lacks. After a move, the former node's copy has none.
+    is_unsent: Annotated[bool, Since(6)] = False
 
 
 class RemovedVolume(Object, frozen=True):
@@ -276,6 +278,8 @@ class VolumeInfo(Object, frozen=True):
     standby: StandbyStatus | None = None
     #: None unless it is stored.
     protection: Protection | None = None
+    #: The other volumes of its backup set, with their host. Only a request for one name gets them.
+    set_members: tuple[str, ...] = ()
 
 
 class ForeignUse(Object, frozen=True):

@@ -5,7 +5,12 @@ from aiohttp import web
 
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.types.base import Object
-from pyswarm.common.types.project_data import ProjectBackupRequest, ProjectData, ProjectRestoreRequest
+from pyswarm.common.types.project_data import (
+    ProjectBackupRequest,
+    ProjectData,
+    ProjectRestoreRequest,
+    UnsentRestoreRequest,
+)
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.proto.control import calls
@@ -21,7 +26,7 @@ async def _options(request: web.Request, of: type[Object]) -> Object:
 async def _answer(
     request: web.Request, call: calls.Call[pb.ProjectDataRequest, pb.ObjectReply], options: Object
 ) -> web.Response:
-    asked = pb.ProjectDataRequest(name=request.match_info["name"], options=encode_spec(options))
+    asked = pb.ProjectDataRequest(name=request.match_info.get("name", ""), options=encode_spec(options))
     reply = await (await request.app[BACKEND].control()).call(call, asked)
     return json_response(msgspec.to_builtins(msgspec.msgpack.decode(reply.object, type=ProjectData)))
 
@@ -42,8 +47,15 @@ async def restore(request: web.Request) -> web.Response:
     return await _answer(request, call, await _options(request, ProjectRestoreRequest))
 
 
+async def restore_unsent(request: web.Request) -> web.Response:
+    """Starts the return of data that a failover has left behind. With ``plan`` it only returns the plan."""
+    call = calls.PLAN_UNSENT_RESTORE if flag(request, "plan") else calls.RESTORE_UNSENT
+    return await _answer(request, call, await _options(request, UnsentRestoreRequest))
+
+
 ROUTES = (
     Route("POST", "/pyswarm/projects/{name}/backup", back_up, "operator"),
     Route("POST", "/pyswarm/projects/{name}/first-backup", back_up_first, "operator"),
     Route("POST", "/pyswarm/projects/{name}/restore", restore, "operator"),
+    Route("POST", "/pyswarm/unsent/restore", restore_unsent, "operator"),
 )

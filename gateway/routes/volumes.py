@@ -250,6 +250,7 @@ def _shown(volume: VolumeInfo, own: str = "") -> dict[str, Any]:
             **({"Restore": known.restore.value} if (known := volume.stored) and known.restore.value else {}),
             **({"Standby": msgspec.to_builtins(volume.standby)} if volume.standby is not None else {}),
             **({"Protection": msgspec.to_builtins(volume.protection)} if volume.protection is not None else {}),
+            **({"SetMembers": volume.set_members} if volume.set_members else {}),
             **({"ImageMount": msgspec.to_builtins(mount)} if mount is not None else {}),
             **({"Shadowed": True} if volume.stored is not None and volume.stored.is_shadowed else {}),
             **({"DeclaredAt": msgspec.to_builtins(declared_at)} if declared_at else {}),

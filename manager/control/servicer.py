@@ -62,6 +62,7 @@ from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.control.volumes.paths import PathRecords
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
+from pyswarm.manager.control.volumes.unsent import UnsentData
 from pyswarm.manager.control.volumes.update import VolumeUpdates
 from pyswarm.manager.control.why import WhyControl
 from pyswarm.manager.control.zones import ZoneControl
@@ -160,6 +161,7 @@ class ControlServicer:
             ServiceLifecycle(store, queries),
             StackComparison(store, raft, image_copies),
             StatusControl(store, raft, self._leader, status, queries),
+            UnsentData(store, raft, queries),
             UsageControl(store, clock, usage, status.losses, status.domains),
             UserControl(users, self.auditor),
             VolumeBackups(store, volumes, queries),

@@ -129,6 +129,12 @@ PLAN_RESTORE = Call("PlanRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, 
 RESTORE_PROJECT = Call(
     "RestoreProject", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
 )
+PLAN_UNSENT_RESTORE = Call(
+    "PlanUnsentRestore", pb.ProjectDataRequest, pb.ObjectReply, READ, "operator", _ALL_NODES_TIMEOUT_S
+)
+RESTORE_UNSENT = Call(
+    "RestoreUnsent", pb.ProjectDataRequest, pb.ObjectReply, WRITE, "operator", _ALL_NODES_TIMEOUT_S
+)
 GET_BASELINE = Call("GetBaseline", pb.BaselineRequest, pb.ObjectReply, READ, None, large_reply=True)
 COMPARE_FILES = Call(
     "CompareFiles", pb.BaselineRequest, pb.ObjectReply, READ, None, _COMPARE_TIMEOUT_S, large_reply=True

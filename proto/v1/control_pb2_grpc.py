@@ -208,6 +208,16 @@ class ControlStub:
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
                 response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
                 _registered_method=True)
+        self.PlanUnsentRestore = channel.unary_unary(
+                '/pyswarm.v1.Control/PlanUnsentRestore',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
+        self.RestoreUnsent = channel.unary_unary(
+                '/pyswarm.v1.Control/RestoreUnsent',
+                request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+                response_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+                _registered_method=True)
         self.VerifyBackup = channel.unary_unary(
                 '/pyswarm.v1.Control/VerifyBackup',
                 request_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ReadVolumeBackupRequest.SerializeToString,
@@ -786,6 +796,19 @@ class ControlServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RestoreProject(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PlanUnsentRestore(self, request, context):
+        """The data that a failover has left on a node. The requests have no name, and the replies have a ProjectData.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RestoreUnsent(self, request, context):
         """Missing associated documentation comment in .proto file."""
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -1423,6 +1446,16 @@ def add_ControlServicer_to_server(servicer, server):
             ),
             'RestoreProject': grpc.unary_unary_rpc_method_handler(
                     servicer.RestoreProject,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'PlanUnsentRestore': grpc.unary_unary_rpc_method_handler(
+                    servicer.PlanUnsentRestore,
+                    request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
+                    response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
+            ),
+            'RestoreUnsent': grpc.unary_unary_rpc_method_handler(
+                    servicer.RestoreUnsent,
                     request_deserializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.FromString,
                     response_serializer=pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.SerializeToString,
             ),
@@ -2701,6 +2734,60 @@ class Control:
             request,
             target,
             '/pyswarm.v1.Control/RestoreProject',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PlanUnsentRestore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/PlanUnsentRestore',
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
+            pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RestoreUnsent(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/pyswarm.v1.Control/RestoreUnsent',
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ProjectDataRequest.SerializeToString,
             pyswarm_dot_proto_dot_v1_dot_control__pb2.ObjectReply.FromString,
             options,

@@ -1,5 +1,7 @@
-"""PostgreSQL under writes is restored in place, once behind a symbolic link and once on a disk of its own."""
+"""PostgreSQL under writes is restored in place and fails over, behind a symbolic link and on a disk of its own."""
 
+import json
+import shlex
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,7 +9,7 @@ from pathlib import Path
 import pytest
 from support import postgres
 from support.cluster import Cluster
-from support.env import require_binary
+from support.env import require_binary, wait_until
 from support.postgres_project import PostgresProject
 from support.volume_commands import pyswarm
 
@@ -23,6 +25,7 @@ LAYOUTS = {
         "/srv/mounted",
     ),
 }
+MOUNT_AGAIN = "[ ! -e /srv/disk.img ] || mountpoint -q /srv/mounted || mount -o loop /srv/disk.img /srv/mounted"
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +50,7 @@ def project(request: pytest.FixtureRequest, swarm: Cluster, tmp_path: Path) -> I
     assert made.task().node == HOME
     yield made
     made.compose("down")
-    swarm.lab.sh(HOME, "umount", path, check=False)
+    swarm.lab.sh(HOME, "sh", "-c", 'umount "$0"; rm -rf "$0"', path, check=False)
 
 
 def restore_and_bring_back(project: PostgresProject) -> None:
@@ -78,9 +81,40 @@ def check_that_backups_lack_replaced_data(project: PostgresProject, archive: Pat
     assert [name for name in names if name.endswith("pg_control")] == ["./global/pg_control"]
 
 
+def fail_over_and_return_unsent_writes(project: PostgresProject) -> None:
+    swarm = project.cluster
+    project.compose("backup")
+    project.mark("unsent")
+    swarm.lab.off(HOME)
+    pyswarm(swarm, "node", "failover", "--force", HOME)
+    assert project.task().node == OTHER
+    assert project.check_and_load() == ["saved", "later"]
+    project.mark("failed-over")
+
+    swarm.lab.up(3)
+    swarm.wait_ready()
+    # As /etc/fstab would have the host do.
+    swarm.lab.sh(HOME, "sh", "-ec", MOUNT_AGAIN)
+    (command,) = wait_until(lambda: commands_for_unsent_data(swarm), 120, "status names the path", interval_s=2.0)
+    assert command == f"pyswarm volume restore-unsent {HOME}:{project.path}"
+    said = swarm.lab.sh(swarm.ask, *shlex.split(command), "--force", timeout_s=600).stderr
+    assert project.check_and_load() == ["saved", "later", "unsent"]
+    assert commands_for_unsent_data(swarm) == []
+
+    project.compose("restore", "--force", "--replaced", said.rpartition("--replaced ")[2].split()[0])
+    assert project.check_and_load() == ["saved", "later", "failed-over"]
+
+
+def commands_for_unsent_data(swarm: Cluster) -> list[str]:
+    status = swarm.lab.sh(swarm.ask, "pyswarm", "status", "--format", "json", check=False).stdout
+    problems = [problem for problem in json.loads(status)["Problems"] if problem["ID"].endswith("/unsent")]
+    return [command for problem in problems for command in problem["Commands"]]
+
+
 def test_postgres_is_restored_in_place(project: PostgresProject, tmp_path: Path) -> None:
     """Each step begins and ends with an intact database under load."""
     restore_and_bring_back(project)
     roll_back_with_data(project)
     check_that_backups_lack_replaced_data(project, tmp_path / "newest.tar")
     assert "cannot be restored" not in pyswarm(project.cluster, "status")
+    fail_over_and_return_unsent_writes(project)

@@ -334,6 +334,7 @@ class VolumeExtras(TypedDict, total=False):
     Usage: VolumeUsage
     Settings: VolumeSettings
     Protection: Protection
+    SetMembers: list[str]
     ImageMount: ImageMount
     Shadowed: bool
     DeclaredAt: list[ImageMount]

@@ -13,7 +13,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.backup.single_file import unwrapping
 from pyswarm.cli.deploy.storage import transfer
-from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
+from pyswarm.cli.parsing.base import command, is_confirmed, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
@@ -68,6 +68,7 @@ def create(client: Client, ref: str, store: str, max_pause: str, detach: bool) -
 @click.option("--node", default="", help="Node of the new volume [the original's, or the one with the fewest]")
 @click.option("--size", metavar="BYTES", help="Size of the new volume [the original's]")
 @click.option("--fs", metavar="NAME", help='File system of the new volume ("btrfs", "xfs") [the original\'s]')
+@click.option("-f", "--force", is_flag=True, help="Do not prompt before one volume of a set is replaced")
 @_DETACH
 @pass_client
 def restore(client: Client, source: str, name: str, node: str, replace: bool, detach: bool, **flags: Any) -> None:
@@ -82,6 +83,9 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     if prefix and node not in ("", prefix):
         raise UsageError(f"two nodes are named: {prefix} and {node}")
     path = f"{_volume_path(name)}/restore"
+    force = flags.pop("force")
+    if replace:
+        _confirm_if_in_set(client, node or prefix, name, force=force)
     query = {"node": node or prefix, "replace": "1" if replace else ""}
     settings = {flag: text for flag, text in flags.items() if text is not None}
     is_id = _ID.fullmatch(source) and not os.path.isfile(source)
@@ -110,6 +114,27 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
         )
         print(*map(escaped, notice), sep="\n", file=sys.stderr)
     emit(result)
+
+
+def _confirm_if_in_set(client: Client, node: str, name: str, *, force: bool) -> None:
+    """Names the other members of a volume's backup set. On a terminal, raises CliError unless the user agrees."""
+    found = [volume["Pyswarm"] for volume in client.get("/pyswarm/volumes", name=name)["Volumes"]]
+    # For a volume whose node is gone, the user names the node that is to get it.
+    found = [volume for volume in found if node in (volume["Hostname"], volume["NodeID"])] or found
+    others = sorted({ref for volume in found for ref in volume.get("SetMembers", ())})
+    if not others:
+        return
+    warning = (
+        f"{name} forms a set with {', '.join(others)}, which this command leaves unchanged. A database may not "
+        "start from volumes of different moments; 'pyswarm compose restore' restores a project's data together"
+    )
+    warn(None, [escaped(warning)])
+    if not force and _has_terminal() and not is_confirmed(client):
+        raise CliError("nothing was restored")
+
+
+def _has_terminal() -> bool:
+    return sys.stdin.isatty()
 
 
 def _warn_if_foreign(client: Client, backup_id: str, name: str) -> None:

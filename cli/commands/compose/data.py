@@ -6,17 +6,12 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.history.lock import project_lock
 from pyswarm.cli.deploy.project_data.requests import ask, newest_backup, operation
-from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show
-from pyswarm.cli.deploy.snapshot import take_snapshot
-from pyswarm.cli.deploy.waiting.watch import wait_until_up
+from pyswarm.cli.deploy.project_data.restore import plan_restore, run, show, wait_until_restarted
 from pyswarm.cli.parsing.base import ParsedType, command, is_confirmed, pass_client
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.output import emit_lines, warn
-from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.shared.output import emit_lines
 from pyswarm.cli.tasks.log_stream import MOMENT
 from pyswarm.cli.tasks.progress.operation import wait_ended
-from pyswarm.cli.tasks.states import is_stopped
-from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped, excerpt
 from pyswarm.common.volumes.settings import parse_pause
 
@@ -74,10 +69,4 @@ def restore(client: Client, at: str | None, replaced: str, force: bool) -> None:
     if not (force or plan.running_id or is_confirmed(client)):
         raise CliError("nothing was restored")
     run(client, plan, stay_stopped=False)
-    now = take_snapshot(client, project)
-    lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
-    if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):
-        start = quoted_command("pyswarm compose", option("-p", project), "start")
-        warn(None, [f"stopped as before: {', '.join(stopped)}; {start} starts them"])
-    if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
-        wait_until_up(client, project, names, now, is_changed=True)
+    wait_until_restarted(client, project)

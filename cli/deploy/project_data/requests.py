@@ -16,11 +16,16 @@ _BUSY_POLL_S = 0.5
 
 
 def ask(client: Client, project: str, verb: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
-    """Returns the answer to a request about a project's data. While the managers wait for a backup or measure the
-    data, it asks again, until the monotonic time ``until_s``."""
+    """Returns the answer to a request about a project's data, as ``ask_until_begun`` does."""
+    return ask_until_begun(client, project_path(project, verb), body, until_s, **query)
+
+
+def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
+    """Returns the answer to a request for a backup or a restore. While the managers wait for a backup or measure
+    the data, it asks again, until the monotonic time ``until_s``."""
     told = ""
     while True:
-        answer = client.post(project_path(project, verb), body, **query)
+        answer = client.post(route, body, **query)
         if not (running := answer.get("WaitsFor")) or time.monotonic() >= until_s:
             return answer
         if running != told:

@@ -8,10 +8,15 @@ from typing import Any, NamedTuple
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.deploy.project_data.requests import ask, operation
+from pyswarm.cli.deploy.snapshot import take_snapshot
+from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn
 from pyswarm.cli.shared.units import ago, parse_time
+from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.cli.tasks.states import is_stopped
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.text import escaped
 
 
@@ -64,9 +69,15 @@ def show(plan: RestorePlan) -> None:
     if not plan.replaced:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
         emit(f"This undoes all writes since {since:%Y-%m-%d %H:%M:%S %Z}.")
-    emit("The project is stopped for the swap, and its present data is kept.")
-    for ref in plan.mount_points:
-        emit(escaped(f"{ref} is a mount point, so the project is also stopped while that backup is written."))
+    show_stop(plan.project, plan.mount_points)
+
+
+def show_stop(project: str, mount_points: Sequence[str]) -> None:
+    """Prints for how long a restore stops the project or, without one, the service that uses the data."""
+    stopped = "project" if project else "service"
+    emit(f"The {stopped} is stopped for the swap, and its present data is kept.")
+    for ref in mount_points:
+        emit(escaped(f"{ref} is a mount point, so the {stopped} is also stopped while that backup is written."))
 
 
 def _why(part: Any) -> str:
@@ -92,3 +103,14 @@ def show_replaced(project: str, time: str) -> None:
     """Prints the way back to the data that a restore has replaced."""
     note(f"The replaced data is kept with each volume, under a name that ends with {time}.")
     note(f"  Bring it back: pyswarm compose -p {project} restore --replaced {time}")
+
+
+def wait_until_restarted(client: Client, project: str) -> None:
+    """Waits for the services that a restore has started again, and names those that were stopped before it."""
+    now = take_snapshot(client, project)
+    lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
+    if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):
+        start = quoted_command("pyswarm compose", option("-p", project), "start")
+        warn(None, [f"stopped as before: {', '.join(stopped)}; {start} starts them"])
+    if names := sorted(name for name, each in lasting.items() if not is_stopped(each)):
+        wait_until_up(client, project, names, now, is_changed=True)

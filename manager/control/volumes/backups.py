@@ -40,6 +40,7 @@ from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
+from pyswarm.manager.control.volumes.unsent import unsent_path
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import remedies, volume_ref
 from pyswarm.manager.resources.volume_records.image_mounts import with_former_mount
@@ -51,6 +52,7 @@ from pyswarm.manager.volume_data.backups import create, read, records, replaceme
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
+from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -74,11 +76,12 @@ class VolumeBackups:
             raise InvalidArgument(f'invalid maximum pause "{excerpt(max_pause)}": it must be {exc}') from exc
         if store_name:
             require_store(self._store.view, store_name)
-        found = await self._volumes.resolve(request.ref)
+        unsent = await unsent_path(self._store.view, self._queries, request.ref)
+        found = unsent or await self._volumes.resolve(request.ref)
         await ensure_recovery_key(self._store)
 
         def build(tx: Transaction) -> Operation:
-            volume = tx.view.volumes.find(found.id)
+            volume = unsent or tx.view.volumes.find(found.id)
             _require_working(tx.view.nodes.get(volume.node_id), hostname_of(tx.view, volume))
             if is_path(volume.spec.name) and volume.is_missing:
                 raise FailedPrecondition(f"{request.ref} is missing: {remedies(tx.view, volume)}")
@@ -159,7 +162,7 @@ class VolumeBackups:
 
         def build(tx: Transaction) -> tuple[Operation, str]:
             view = tx.view
-            backup = records.find_backup(callers_view(view), request.backup) if request.backup else None
+            backup = _readable_backup(view, request.backup) if request.backup else None
             if here := next((volume for volume in real if _works(view.nodes.get(volume.node_id))), None):
                 raise AlreadyExists(
                     f"volume {name} exists on {here.hostname}: choose another name, or add --replace"
@@ -222,7 +225,7 @@ class VolumeBackups:
             if other is not None:
                 source = view.volumes.find(other.id)
             elif request.backup:
-                source = records.find_backup(callers_view(view), request.backup)
+                source = _readable_backup(view, request.backup)
             else:
                 source = gateway_end(view, gateway_id)
             named = None if is_its_node else _named_node(view, request.node)
@@ -246,6 +249,17 @@ class VolumeBackups:
             if ref.isalnum():
                 return None
             raise NotFound(f"there is no file, backup or volume {excerpt(ref)}") from None
+
+
+def _readable_backup(view: View, ref: str) -> Backup:
+    """Returns the backup that a restore is to read. Raises FailedPrecondition if no host that is up has it."""
+    backup = records.find_backup(callers_view(view), ref)
+    if not records.is_reachable(view, backup.repository):
+        raise FailedPrecondition(
+            f"backup {excerpt(ref)} is on {name_of_node(view, backup.repository.node_id)}, which is down or was "
+            "removed: bring that host back, or choose another backup from 'pyswarm backup ls'"
+        )
+    return backup
 
 
 def _check_path(request: pb.RestoreVolumeRequest, caller: User | None) -> None:

@@ -27,7 +27,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import RestoreState, VolumeUsage
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
 from pyswarm.common.volumes.settings import BTRFS, MAX_SIZE_BYTES, MIN_SIZE_BYTES
-from pyswarm.manager.access.users import require_caller
+from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.visibility import sees_listed
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
@@ -51,6 +51,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, stran
 from pyswarm.manager.resources.volume_records.successors import successor_uid
 from pyswarm.manager.volume_data.backups.last_backups import keep_last_backups
 from pyswarm.manager.volume_data.backups.protection import with_protection
+from pyswarm.manager.volume_data.backups.sets import other_members
 from pyswarm.manager.volume_data.operations.preemption import preempt
 from pyswarm.manager.volume_data.operations.steps import require_idle, unfinished
 from pyswarm.manager.volume_data.standby.status import with_standbys
@@ -89,6 +90,8 @@ class VolumeControl:
             passing, unanswered = await without_moved_out(self._store.view, self._queries, passing, answers.failed)
             warnings += unanswered
         passing = with_protection(self._store.view, passing)
+        if request.name:
+            passing = [_with_set_members(callers_view(self._store.view), volume) for volume in passing]
         return list_reply(with_standbys(self._store.view, passing, timestamp(self._clock.now())), warnings)
 
     async def named(self, name: str) -> list[VolumeInfo]:
@@ -296,6 +299,16 @@ def _bound_record(view: View, volume: VolumeInfo) -> str:
     """``NODE:/PATH`` of the record that has the files of a volume with ``o: bind``; else empty."""
     path = innermost(paths_on(view, volume.node_id), bound_path(volume.options))
     return path and on_host(volume.node_id, path)
+
+
+def _with_set_members(view: View, listed: VolumeInfo) -> VolumeInfo:
+    """Returns a volume with the other volumes of its backup set."""
+    path = innermost(paths_on(view, listed.node_id), bound_path(listed.options))
+    record = view.volumes.get(volume_id(listed.node_id, path or listed.name))
+    if record is None:
+        return listed
+    refs = (on_host(hostname_of(view, member), member.spec.name) for member in other_members(view, record))
+    return replace(listed, set_members=tuple(refs))
 
 
 def _meant(found: list[VolumeInfo]) -> list[VolumeInfo]:

@@ -76,7 +76,7 @@ class ProjectDataControl:
         wanted = decoded(request.options, ProjectRestoreRequest)
         chosen = _choose(view, caller, request.name, wanted)
         mount_points = []
-        for planned in choice.plan_replacements(view, chosen, reports):
+        for planned in choice.plan_replacements(view, chosen.sources, reports):
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
         return object_reply(replace(chosen.plan, mount_points=tuple(mount_points)))
@@ -99,7 +99,7 @@ class ProjectDataControl:
                 return chosen.plan
             if not chosen.sources:
                 raise NotFound(f"there is nothing to restore for project {excerpt(project)}")
-            plans = choice.plan_replacements(tx.view, chosen, reports)
+            plans = choice.plan_replacements(tx.view, chosen.sources, reports)
             op = restore.begin(tx, project, plans, wanted.replaced, stays_stopped=wanted.stay_stopped)
             return replace(chosen.plan, operations=(op.id,))
 

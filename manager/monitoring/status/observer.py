@@ -14,13 +14,12 @@ from pyswarm.common.types.volume import ForeignUse, VolumeUsage
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.tunnels import FailedPath
-from pyswarm.manager.monitoring.status.unsent import original_name
 from pyswarm.manager.monitoring.status.volumes import nearly_full
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.nodes.queries.broker import NodeUnreachable
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.moved_out import reports_foreign_use
-from pyswarm.manager.resources.volume_records.outdated import outdated_copies
+from pyswarm.manager.resources.volume_records.outdated import original_name, outdated_copies
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 

@@ -126,7 +126,7 @@ def swarm_status(view: View, facts: Facts) -> SwarmStatus:
         found += unrestorable_problems(view, facts.path_reports)
         found += zone_problems(view)
         found += history_problems(view, facts.now)
-        found += unsent_problems(view, facts.unsent)
+        found += unsent_problems(view, facts.unsent, facts.path_reports)
         found += outdated_use_problems(view, facts.outdated_uses)
         found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)

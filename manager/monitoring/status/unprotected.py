@@ -13,6 +13,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
+from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.volume_data.backups import defaults, protection, records
 
@@ -37,6 +38,8 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
         is_reported = not problem_ids.isdisjoint(own_ids)
         if not volume.has_data or volume.settings.is_cache or is_reported or is_lost(view, volume):
             continue
+        if is_unsent(volume):
+            continue  # it has a problem of its own
         found = protection.protection_of(view, volume, backups.get(volume.uid, ()))
         if not found.copies:
             yield Unprotected(

@@ -1,41 +1,83 @@
-"""The data that a host has kept of a volume after its failover. Pure."""
+"""The problem of writes that a failover has left on a host, one for the volumes and paths of each task. Pure."""
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 
+from pyswarm.common.command_lines import command_line, quoted_command
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Node
 from pyswarm.common.types.status import Problem, Severity
+from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import command, node_name, node_ref
-from pyswarm.manager.resources.volume_records.claims import volumes_named
-from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, node_ref
+from pyswarm.manager.volume_data.operations.restorability import PathReports
+from pyswarm.manager.volume_data.projects.data import shown
+from pyswarm.manager.volume_data.projects.unsent import (
+    UnsentCopy,
+    UnsentSet,
+    has_returned,
+    latest_copies,
+    unsent_sets,
+    why_not_returnable,
+)
 
-_UNSENT = re.compile(r"(.+)-unsent(-\d+)?")
 
-
-def original_name(name: str) -> str:
-    """The name that an unsent volume had before; empty for any other volume."""
-    return found[1] if (found := _UNSENT.fullmatch(name)) else ""
-
-
-def unsent_problems(view: View, names: Mapping[str, Sequence[str]]) -> Iterator[Problem]:
-    """``names`` are those of the unsent volumes, by the id of their node."""
-    for node_id, name in ((key, each) for key, own in names.items() for each in own):
-        node, original = view.nodes.get(node_id), original_name(name)
-        stored = view.volumes.get(volume_id(node_id, name))
-        matters = any(not each.settings.is_cache for each in volumes_named(view, original))
-        if node is None or not matters or (stored is not None and stored.claims):
+def unsent_problems(view: View, names: Mapping[str, Sequence[str]], reports: PathReports) -> Iterator[Problem]:
+    """Yields a warning for unsent data that has not returned. ``names`` are those of the unsent volumes, by the id
+    of their node."""
+    node_ids = set(names)
+    for volume in view.volumes.values():
+        if is_path(volume.spec.name):
+            node_ids.update((volume.node_id, *(outdated.node_id for outdated in volume.outdated)))
+    for node in map(view.nodes.get, sorted(node_ids)):
+        if node is None or node.status.is_away:
             continue
-        ref = f"{node_ref(view, node)}/{name}"
-        yield Problem(
-            id=f"volume/{volume_id(node_id, name)}/unsent",
-            severity=Severity.WARNING,
-            kind="volume",
-            name=f"{node_name(node)}/{name}",
-            title=f"Volume {name} on {node_name(node)} has writes that {original} may lack",
-            cause=f"It is what the host had of {original} when that continued elsewhere. Nothing merges the two.",
-            remedy=(
-                f"To go back to it, back it up and run 'pyswarm volume restore --replace BACKUP {original}'. "
-                f"Once you no longer need it, run '{command('volume', 'rm', ref)}'."
-            ),
-            commands=(command("volume", "backup", ref),),
-        )
+        for unsent in unsent_sets(view, node.id, names.get(node.id, ()), reports):
+            if waiting := [copy for copy in unsent.copies if not has_returned(view, copy)]:
+                yield _problem(view, node, unsent, waiting)
+
+
+def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]) -> Problem:
+    names = [copy.source.spec.name for copy in waiting]
+    subject, verb = ("Volume", "has") if len(names) == 1 else ("Volumes", "have")
+    # A path has the same name on both hosts.
+    continued = {shown(view, c.volume) if is_path(c.volume.spec.name) else c.volume.spec.name for c in waiting}
+    way_back, commands = _way_back(view, node, unsent, waiting)
+    return Problem(
+        id=f"volume/{waiting[0].source.id}/unsent",
+        severity=Severity.WARNING,
+        kind="volume",
+        name=on_host(node_name(node), names[0]),
+        title=(
+            f"{subject} {abridged(names, MAX_NAMED)} on {node_name(node)} {verb} writes that "
+            f"{abridged(sorted(continued), MAX_NAMED)} may lack"
+        ),
+        cause="A failover has continued on another host from an older copy. Nothing merges the two.",
+        remedy=f"{way_back} Once you no longer need that data, {_removal(view, node, names)}.",
+        commands=commands,
+    )
+
+
+def _way_back(
+    view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
+) -> tuple[str, tuple[str, ...]]:
+    """Returns a sentence on how to get the writes back, and the commands for that."""
+    host = node_ref(view, node)
+    obstacle, latest = why_not_returnable(view, unsent), latest_copies(unsent)
+    if not obstacle and any(copy in waiting for copy in latest):
+        refs = [on_host(host, copy.source.spec.name) for copy in latest]
+        restore = command_line("pyswarm volume restore-unsent", *refs)
+        return "The command below goes back to that data, and keeps the present data.", (restore,)
+    refs = [on_host(host, copy.source.spec.name) for copy in waiting]
+    backups = tuple(command_line("pyswarm volume backup", ref) for ref in refs[:MAX_NAMED])
+    if obstacle:
+        return f"It cannot return as a whole, as {obstacle}. You can download files from a backup of it.", backups
+    return "The copies are from several failovers. You can download files from their backups.", backups
+
+
+def _removal(view: View, node: Node, names: Sequence[str]) -> str:
+    ways = []
+    if refs := [on_host(node_ref(view, node), name) for name in names if not is_path(name)]:
+        ways.append(f"run {quoted_command('pyswarm volume rm', *refs)}")
+    if paths := [name for name in names if is_path(name)]:
+        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node_name(node)}")
+    return " and ".join(ways)

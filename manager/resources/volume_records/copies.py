@@ -15,6 +15,7 @@ from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import group_of, left_behind
+from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 
 #: The time of a synchronous standby that has every write.
@@ -185,7 +186,7 @@ def _needs_copy(lost: Volume) -> bool:
 
 def node_failover_command(view: View, volume: Volume) -> str:
     """What ``status`` suggests for a lost node. Empty if that would leave the volume where it is."""
-    if not is_gone(view, volume.node_id):
+    if not is_gone(view, volume.node_id) or is_unsent(volume):
         return ""
     if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
         return ""

@@ -1,5 +1,7 @@
 """Keeps track of the data that lost nodes have under the name of a volume that was restored elsewhere. Pure."""
 
+import posixpath
+import re
 from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
@@ -7,6 +9,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
+from pyswarm.common.types.replacement import KEPT_DIRECTORY
 from pyswarm.common.types.volume import OutdatedCopy, RemovedVolume
 from pyswarm.common.volumes.epochs import successor_epoch
 from pyswarm.common.volumes.names import is_path
@@ -19,20 +22,40 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen
 MAX_REMEMBERED = 8
 #: The number of removed volumes that are remembered. Those with outdated copies are forgotten last.
 MAX_REMOVED = 200
+_UNSENT_NAME = re.compile(r"(.+)-unsent(-\d+)?")
 
 
-def with_own_copy(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
-    """The outdated copies of a volume once it is replaced, with the one on its present node."""
+def original_name(name: str) -> str:
+    """Returns the name that a volume or a path had before it was set aside as unsent data; empty for any other."""
+    found = _UNSENT_NAME.fullmatch(name)
+    if found is None:
+        return ""
+    directory = posixpath.dirname(found[1])
+    is_in_mount_point = posixpath.basename(directory) == KEPT_DIRECTORY
+    return posixpath.dirname(directory) if is_in_mount_point else found[1]
+
+
+def is_unsent(volume: Volume) -> bool:
+    """Returns whether a record is that of data which a failover has left behind, and which no service uses."""
+    return not volume.claims and bool(original_name(volume.spec.name))
+
+
+def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) -> tuple[OutdatedCopy, ...]:
+    """Returns the outdated copies of a volume once it is replaced, with the one on its present node.
+    ``loses_writes`` says that the volume continues from an older copy."""
     if not tx.can_store(features.OUTDATED_COPIES):
         return lost.outdated
     seen_at = last_seen_at(tx.view, lost) if is_gone(tx.view, lost.node_id) else tx.now
     own = OutdatedCopy(node_id=lost.node_id, epoch=lost.replication.epoch, seen_at=seen_at)
+    if loses_writes and is_path(lost.spec.name) and tx.can_store(features.UNSENT_DATA):
+        own = replace(own, is_unsent=True)
     return (*(copy for copy in lost.outdated if copy.node_id != lost.node_id), own)[-MAX_REMEMBERED:]
 
 
 def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
     """The outdated copies of a volume once a backup replaces it, also a later epoch that could not be reached."""
-    copies, newer = with_own_copy(tx, lost), tx.view.nodes.get(lost.replication.newer_node_id)
+    copies = with_own_copy(tx, lost, loses_writes=True)
+    newer = tx.view.nodes.get(lost.replication.newer_node_id)
     if newer is None or not tx.can_store(features.OUTDATED_COPIES):
         return copies
     later = OutdatedCopy(node_id=newer.id, epoch=successor_epoch(lost) - 1, seen_at=newer.created_at)

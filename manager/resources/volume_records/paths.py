@@ -33,7 +33,7 @@ from pyswarm.manager.resources.volume_records.copies import copies_of, is_lost
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, is_of_project
 from pyswarm.manager.resources.volume_records.managed import with_mount_settings, without_former_cache
 from pyswarm.manager.resources.volume_records.mounts import innermost, unrecorded_binds, volume_id
-from pyswarm.manager.resources.volume_records.outdated import remember_removed
+from pyswarm.manager.resources.volume_records.outdated import is_unsent, remember_removed
 from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
 from pyswarm.manager.resources.volume_records.settings import check_settings
 
@@ -188,8 +188,8 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     else:
         leaving = {service.spec.name for service in services if _leaves(view, service, path, others)}
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
-    # Such as replaced data, once its user has deleted it.
-    is_deleted = volume.is_missing and not volume.claims and not copies_of(view, volume)
+    # Such as replaced data, once its user has deleted it. Unsent data has a backup only as a step of its return.
+    is_deleted = volume.is_missing and not volume.claims and (is_unsent(volume) or not copies_of(view, volume))
     if kept == volume.claims and not is_deleted:
         return
     if kept or (is_lost(view, volume) and not is_deleted):

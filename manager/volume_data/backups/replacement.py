@@ -400,7 +400,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         old = f"{hostname_of(tx.view, before)}/{name}-unsent"
         fate = "" if is_path(name) else f": if that returns, it keeps it as {old}"
         warnings += (f"the replaced data stays on its host{fate}",)
-        volume = replace(volume, outdated=with_own_copy(tx, before))
+        volume = replace(volume, outdated=with_own_copy(tx, before, loses_writes=True))
         volume = hand_over(tx, volume, data.node_id, volume.replication)
     _forget_obstacles(tx, volume)
     standby_node_id = before.replication.standby_node_id

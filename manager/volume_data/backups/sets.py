@@ -76,6 +76,15 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
         yield from (part[start : start + MAX_MEMBERS] for start in range(0, len(part), MAX_MEMBERS))
 
 
+def other_members(view: View, volume: Volume) -> list[Volume]:
+    """Returns the volumes that are backed up at one moment with this one. Caches belong to no set."""
+    beside = [other for other in view.volumes.values() if other.node_id == volume.node_id]
+    for members in divided(view, [other for other in beside if not other.settings.is_cache]):
+        if volume in members:
+            return [member for member in members if member != volume]
+    return []
+
+
 def pause_limit_s(volume: Volume, *, is_default: bool) -> float:
     """For how long the volume's schedule may pause its writers; 0 also if a snapshot makes that unnecessary."""
     if is_default or has_snapshots(volume.settings):

@@ -7,16 +7,20 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.ids import new_id
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Volume
+from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.replication import ReplicaOrder
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
+from pyswarm.manager.resources.volume_records.claims import put_volume
+from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import (
     MAX_REMEMBERED,
     forget_copy,
+    original_name,
     outdated_on,
 )
 from pyswarm.manager.volume_data.operations import steps
@@ -44,11 +48,21 @@ def making_room(
         for volume, copy in copies:
             forget_copy(tx, volume.uid, copy)
         kept = one_line(steps.result_of(actions.SET_ASIDE_BY_NAME, results[0]), _MAX_PATH_CHARS)
+        for volume, copy in copies:
+            if copy.is_unsent and original_name(kept) == path:
+                _record_unsent(tx, node_id, VolumeSpec(name=kept, labels=volume.spec.labels))
         note = f"the outdated data in {on_host(node.description.hostname, path)} is kept there as {kept}"
         return steps.advanced(op, op.step, warnings=(*op.warnings, note) if kept else op.warnings)
 
     order = ReplicaOrder(uid=copies[0][0].uid, name=path, epoch=copies[0][1].epoch + 1)
     return Run([Order.of(node_id, actions.SET_ASIDE_BY_NAME, order)], then, on_error)
+
+
+def _record_unsent(tx: Transaction, node_id: str, spec: VolumeSpec) -> None:
+    """Stores a record of renamed unsent data. Nodes list no paths, so the swarm would otherwise forget it."""
+    put_volume(
+        tx, Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id, uid=new_id(), has_data=True)
+    )
 
 
 def note_inner_copies(tx: Transaction, former: Volume, node_id: str) -> None:

@@ -8,6 +8,7 @@ from pyswarm.common.errors import NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
@@ -66,13 +67,15 @@ def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_id
     return Choice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
 
 
-def plan_replacements(view: View, chosen: Choice, reports: PathReports) -> list[replacement.Plan]:
+def plan_replacements(
+    view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
+) -> list[replacement.Plan]:
     """Returns how each volume gets its data. Raises the error of the first one that cannot, as the others would
     not fit without it."""
     plans = []
     #: By node and mount point.
     reserved_bytes = Counter[tuple[str, str]]()
-    for volume, source in chosen.sources:
+    for volume, source in sources:
         disk = volume.node_id, volume.mount_point
         plans.append(replacement.plan(view, volume, source, reports, reserved_bytes=reserved_bytes[disk]))
         if volume.mount_point:

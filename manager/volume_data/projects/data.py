@@ -9,6 +9,7 @@ from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import copies_of
+from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations import steps
@@ -21,7 +22,7 @@ def services_of(view: View, project: str) -> list[Service]:
 
 
 def volumes_of(view: View, project: str) -> list[Volume]:
-    """What its services keep data in, and its unused volumes. Without caches and replaced data."""
+    """What its services keep data in, and its unused volumes. Without caches, replaced and unsent data."""
     # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
     deployed = {s.name for d in view.deployments.values() if d.spec.name == project for s in d.spec.services}
 
@@ -32,7 +33,8 @@ def volumes_of(view: View, project: str) -> list[Volume]:
             # It has no labels, but remembers its services.
             names = (claim.service_name for claim in volume.claims)
             return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
-        return volume.spec.labels.get(STACK_LABEL) == project and KEPT_INFIX not in volume.spec.name
+        is_set_aside = KEPT_INFIX in volume.spec.name or is_unsent(volume)
+        return volume.spec.labels.get(STACK_LABEL) == project and not is_set_aside
 
     whole = (each for each in view.volumes.values() if each.has_data and not each.restore.is_incomplete)
     found = (each for each in whole if not each.settings.is_cache and is_own(each))
@@ -42,6 +44,12 @@ def volumes_of(view: View, project: str) -> list[Volume]:
 def is_shared(view: View, volume: Volume, project: str) -> bool:
     """Whether services outside the project keep data in it too."""
     return bool(_stacks_using(view, volume) - {project})
+
+
+def only_project(view: View, volumes: Iterable[Volume]) -> str:
+    """Returns the project of all services that keep data in the volumes. Empty if there is no such project."""
+    stacks = {stack for volume in volumes for stack in _stacks_using(view, volume)}
+    return stacks.pop() if len(stacks) == 1 else ""
 
 
 def _stacks_using(view: View, volume: Volume) -> set[str]:

@@ -4,6 +4,9 @@ Pure.
 
 A failure before the first swap starts the services on their data. A later one leaves them stopped, as some volumes
 may have been swapped and others not.
+
+The operation also restores volumes together that belong to no single project. It then stops no services, but only
+keeps the volumes' tasks from running during the swap.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -15,12 +18,14 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.text import abridged
 from pyswarm.common.types import Service, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
+from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, stacks_in, stacks_label
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.manager.volume_data.backups import replacement
@@ -52,10 +57,30 @@ def begin(
 ) -> Operation:
     """The result is the time in the names of the replaced data. If the plans bring such data back, that time is
     ``replaced``."""
-    state = _State(stays_stopped=stays_stopped)
     # This name locks the project as a volume's ID does the volume.
     spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
-    failed = _failed_swaps(tx.view, project)
+    state = _State(stays_stopped=stays_stopped)
+    return _begin(tx, spec, state, plans, replaced, _failed_swaps(tx.view, project))
+
+
+def begin_without_project(tx: Transaction, plans: Sequence[replacement.Plan]) -> Operation:
+    """Starts the restore of volumes whose services are in several projects, or in none."""
+    stacks = (stack for planned in plans for stack in stacks_in(planned.volume.spec.labels) or {NO_STACK})
+    # No project has such a name, because it contains a slash.
+    name = abridged([data.shown(tx.view, planned.volume) for planned in plans])
+    spec = OperationSpec(kind=KIND, name=name, labels=stacks_label(stacks))
+    return _begin(tx, spec, _State(stays_stopped=False), plans, "", ())
+
+
+def _begin(
+    tx: Transaction,
+    spec: OperationSpec,
+    state: _State,
+    plans: Sequence[replacement.Plan],
+    replaced: str,
+    failed: Sequence[Operation],
+) -> Operation:
+    """Stores the operation and its parts. A volume that one of the ``failed`` operations has swapped gets none."""
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for planned in plans:
         volume, source = planned.volume, planned.source
@@ -205,6 +230,8 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))
     if failed := [part for part in parts if part.state is not OperationState.RUNNING]:
+        if STACK_LABEL not in op.spec.labels:
+            return steps.aborted(op, f"{_error_of(failed[0])}; other volumes may be swapped: repeat the command")
         start = (
             ""
             if state.stays_stopped

@@ -23,6 +23,7 @@ from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
 from pyswarm.manager.resources.volume_records.mounts import named_volumes, unrecorded_binds
+from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.sidecars import owner_name
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_gone
@@ -154,7 +155,10 @@ class LossPlanner:
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
     def _moves(self, group: Group) -> bool:
-        """Global services and those that are placed freely do not take their data along."""
+        """Returns whether a failover has to move the group. Global services and those that are placed freely do
+        not take their data along, and no service needs the data that an earlier failover has left behind."""
+        if all(map(is_unsent, group.volumes)):
+            return False
         return bool(group.slots) or not any(list(left_behind(self._view, each)) for each in group.volumes)
 
     def _seen_at(self, node: Node | None, group: Group) -> datetime:

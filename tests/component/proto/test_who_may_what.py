@@ -306,6 +306,7 @@ FOR_OPERATORS = (
     *("POST /pyswarm/volumes/{name}/backup", "POST /pyswarm/volumes/{name}/restore"),
     *("POST /pyswarm/projects/{name}/backup", "POST /pyswarm/projects/{name}/restore"),
     "POST /pyswarm/projects/{name}/first-backup",
+    "POST /pyswarm/unsent/restore",
     *(f"{method} /pyswarm/operations/{{ref}}/archive" for method in ("GET", "PUT")),
     *(f"POST /pyswarm/volumes/{{name}}/{verb}" for verb in ("baseline", "compare", "sync")),
     "GET /pyswarm/volumes/{name}/baseline",

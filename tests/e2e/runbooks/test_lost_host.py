@@ -33,8 +33,7 @@ def test_the_services_of_a_dead_host_continue_with_their_data(swarm: CreatedSwar
     page.wait("pyswarm status")
     assert not any(each["State"]["Running"] for each in swarm.containers("h3").values())
     assert swarm.orders() == ["after the loss"] * 2
-    page.values["k2f8w1qz7c0d"] = page.run("pyswarm volume backup").split()[-1]
-    page.run("pyswarm volume restore")
+    page.run("pyswarm volume restore-unsent")
     assert swarm.orders() == ["after the loss", "copied"]
     page.run("pyswarm volume rm")
     swarm.wait_for_standby()

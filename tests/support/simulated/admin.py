@@ -13,6 +13,7 @@ from pyswarm.common.types import EPOCH, Task, Volume
 from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.deployment import Deployment
 from pyswarm.common.volumes.names import is_path, on_host, split_ref
+from pyswarm.manager.resources.volume_records.outdated import original_name
 from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.backups.sets import key_of
 from support.simulated.agents import DOWN_AFTER_S
@@ -112,6 +113,23 @@ class Admin:
             for name, data in asked.items():
                 if sum(each.spec.name == name for each in self.volumes()) == 1:
                     self._model.expected_in(name).current = data
+        return is_ok
+
+    def restore_unsent(self, refs: list[str]) -> bool:
+        """Once this has succeeded, the replaced data is wrong."""
+        asked = {}
+        for ref in refs:
+            where, name = split_ref(ref)
+            (host,) = (host for host in self._world.hosts if where in (host.name, host.node_id))
+            asked[original_name(name) or name] = host.volumes[name].data
+        for name, data in asked.items():
+            self._model.expected_in(name).asked.add(data)
+        earlier = {origin_of(backup.snapshot.id) for backup in self.backups() if backup.spec.name in asked}
+        is_ok = self.run("volume", "restore-unsent", "--force", *refs)
+        if "The replaced data is kept" in self.output:
+            self._superseded |= earlier
+            for name, data in asked.items():
+                self._model.expected_in(name).current = data
         return is_ok
 
     def fail_over(self, volume: Volume) -> bool:

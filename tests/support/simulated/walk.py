@@ -1,6 +1,7 @@
 """Draws what users do and what goes wrong."""
 
 import random
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -10,6 +11,7 @@ from typing import Any, TypeVar
 from pyswarm.common.types import NodeAvailability, Task, Volume
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.leading import redating
+from pyswarm.manager.monitoring.status import collector
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.tasks.deployments.history import history_of
 from pyswarm.manager.volume_data.operations.steps import unfinished
@@ -137,6 +139,17 @@ LAYOUT_CHAINS = (
     ("back_up", "lose_host", "plan_and_fail_over", "bring_back") * 3,
     ("update", "answer_late", "plan_and_roll_back", "answer_in_time", "lose_host", "plan_and_roll_back"),
     ("move", "move", "move", "back_up", "ask_status_and_replace"),
+)
+#: With hosts that come back after a failover, and whose unsent data returns.
+UNSENT_WEIGHTS = {
+    **{step: weight / 6 for step, weight in WEIGHTS.items() if step != "restore_swarm"},
+    **dict.fromkeys(("restore_unsent", "bring_back", "pass_time", "move"), 2),
+}
+UNSENT_CHAINS = (
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "restore_unsent") * 2,
+    ("pass_time", "lose_host", "fail_over_node", "bring_back") * 3 + ("restore_unsent",),
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "move", "move", "restore_unsent"),
+    ("pass_time", "lose_host", "fail_over_node", "bring_back", "elect_soon", "restore_unsent"),
 )
 
 
@@ -376,6 +389,15 @@ class Walk:
     def fail_over_node(self) -> None:
         lost = [host for host in self.world.hosts if not host.is_up and self.world.is_member(host)]
         self.admin.fail_over_node(self._choose(lost).node_id)
+
+    def restore_unsent(self) -> None:
+        """Runs the command that the status suggests for unsent data, which has to be accepted."""
+        self.world.later(0, self.world.status.run)
+        self.world.wait(2 * collector.ROUND_S + 1)
+        self.admin.run("status")
+        refs = self._choose(re.findall(r"pyswarm volume restore-unsent (.*)", self.admin.output)).split()
+        if not self.admin.restore_unsent(refs) and "This undoes all writes" not in self.admin.output:
+            self.model.violations.append("the command that the status suggests is refused")
 
     def follow_plan(self) -> None:
         """Runs the commands in the plan for a lost host, each of which has to remove its problem."""

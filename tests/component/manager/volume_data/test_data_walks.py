@@ -17,6 +17,8 @@ from support.simulated.walk import (
     PATH_CHAINS,
     ROLLBACK_CHAINS,
     ROLLBACK_WEIGHTS,
+    UNSENT_CHAINS,
+    UNSENT_WEIGHTS,
     WEIGHTS,
     draw,
     walking,
@@ -96,6 +98,15 @@ def test_no_data_is_lost_in_rollbacks(tmp_path: Path, seed: int) -> None:
 def test_plans_and_commands_agree_with_links_disks_and_late_answers(tmp_path: Path, seed: int) -> None:
     with walking(tmp_path, seed, db_volumes=2, draws_paths=True, draws_layouts=True) as walk:
         for step in draw(seed, OUTAGE_STEPS, LAYOUT_WEIGHTS, LAYOUT_CHAINS):
+            walk.take(*step)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 32))]
+)
+def test_no_data_is_lost_when_unsent_data_returns(tmp_path: Path, seed: int) -> None:
+    with walking(tmp_path, seed, db_volumes=2, draws_paths=seed % 3 != 0) as walk:
+        for step in draw(seed, OUTAGE_STEPS, UNSENT_WEIGHTS, UNSENT_CHAINS):
             walk.take(*step)
 
 

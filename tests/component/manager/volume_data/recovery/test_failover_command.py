@@ -276,11 +276,9 @@ def test_status_names_unsent_data_and_the_way_back_to_it(world: World) -> None:
     world.wait(30)
     output = " ".join(run(world, "status").split())
     assert f"Volume app_data-unsent on {host.name} has writes that app_data may lack" in output
-    assert f"pyswarm volume backup {host.name}/app_data-unsent" in output
-    run(world, f"volume backup {host.name}/app_data-unsent")
-    (backup_id,) = (each.id for each in world.store.view.backups.values() if each.spec.name == "app_data-unsent")
-    restore, removal = suggested(output)[:2]
-    run(world, restore.replace("BACKUP", backup_id))
+    restore, removal = f"volume restore-unsent {host.name}/app_data-unsent", suggested(output)[0]
+    assert f"pyswarm {restore}" in output
+    run(world, f"{restore} --force")
     assert running_data(world) == {"app_data": (1,)}
     run(world, removal)
     assert "unsent" not in run(world, "status")

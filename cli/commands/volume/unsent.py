@@ -1,0 +1,83 @@
+"""``pyswarm volume restore-unsent``."""
+
+from collections.abc import Sequence
+from urllib.parse import quote
+
+import click
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.deploy.history.lock import project_lock
+from pyswarm.cli.deploy.project_data.requests import ask_until_begun, operation
+from pyswarm.cli.deploy.project_data.restore import show_replaced, show_stop, wait_until_restarted
+from pyswarm.cli.parsing.base import command, is_confirmed, pass_client
+from pyswarm.cli.shared.errors import CliError
+from pyswarm.cli.shared.output import emit, note, table, truncated_id
+from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.command_lines import command_line
+from pyswarm.common.text import escaped
+from pyswarm.common.volumes.names import is_path, split_ref
+
+_ROUTE = "/pyswarm/unsent/restore"
+
+
+@command(
+    "restore-unsent",
+    "pyswarm volume restore-unsent h3/shop_data-unsent h3/shop_wal-unsent\n"
+    "pyswarm volume restore-unsent h2:/srv/wiki/db",
+)
+@click.argument("refs", metavar="NODE/VOLUME|NODE:/PATH...", nargs=-1, required=True)
+@click.option("-f", "--force", is_flag=True, help="Do not prompt for confirmation")
+@pass_client
+def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
+    """Go back to the data that a failover has left on a node.
+
+    Name all volumes and paths that one task writes, as 'pyswarm status' does. They are backed up, and then
+    restored together where the task runs now. The present data is kept.
+    """
+    plan = client.post(_ROUTE, {"Copies": refs}, plan="1")
+    project = plan.get("Project", "")
+    if project:
+        click.get_current_context().with_resource(project_lock(client, project, "volume restore-unsent"))
+    emit(
+        table(
+            [["VOLUME", "GETS"], *([escaped(part["Volume"]), escaped(part["Unsent"])] for part in plan["Parts"])]
+        )
+    )
+    emit("This undoes all writes since the failover.")
+    show_stop(project, plan.get("MountPoints", []))
+    if not force and not is_confirmed(client):
+        raise CliError("nothing was restored")
+    copies = [part["Unsent"] for part in plan["Parts"]]
+    backup_ids = [_back_up(client, ref) for ref in copies]
+    (operation_id,) = ask_until_begun(client, _ROUTE, {"Copies": copies, "Backups": backup_ids})["Operations"]
+    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    if project:
+        show_replaced(project, time)
+    else:
+        note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
+    _show_removal(copies, backup_ids)
+    if project:
+        wait_until_restarted(client, project)
+
+
+def _back_up(client: Client, ref: str) -> str:
+    """Returns the ID of a new backup. No pause is allowed, so the backup fails if a container still writes to the
+    data. That makes the separate backups of the copies show one moment."""
+    node, name = split_ref(ref)
+    started = client.post(f"/pyswarm/volumes/{quote(name, safe='')}/backup", node=node)
+    return str(follow(client, started)["Result"])
+
+
+def _show_removal(refs: Sequence[str], backup_ids: Sequence[str]) -> None:
+    note("The unsent data stays on its host and in a backup. Once you no longer need it:")
+    volumes = []
+    for ref in refs:
+        node, name = split_ref(ref)
+        if is_path(name):
+            note(escaped(f"  Delete the files in {name} on {node}"))
+        else:
+            volumes.append(ref)
+    if volumes:
+        note(escaped(f"  {command_line('pyswarm volume rm', *volumes)}"))
+    note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")

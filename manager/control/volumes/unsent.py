@@ -1,0 +1,183 @@
+"""Returns the data that a failover has left on a node, all volumes of a task together."""
+
+from collections.abc import Sequence
+
+from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.compatibility import features
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
+from pyswarm.common.security.origin import ORIGIN
+from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.types import Node, Volume, VolumeQuery
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.operation import StreamEnd
+from pyswarm.common.types.project_data import Part, ProjectData, UnsentRestoreRequest
+from pyswarm.common.volumes.names import is_path, split_ref
+from pyswarm.manager.access.users import callers_view, require_caller, sees
+from pyswarm.manager.access.users.allowance import require_allowance
+from pyswarm.manager.access.users.rights import require_writable
+from pyswarm.manager.access.users.visibility import stacks_in_words
+from pyswarm.manager.access.users.volumes import require_own_path
+from pyswarm.manager.consensus.leading.leadership import RaftLeadership
+from pyswarm.manager.consensus.state import Store, Transaction, View
+from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.replies import object_reply
+from pyswarm.manager.control.requests import decoded
+from pyswarm.manager.nodes.queries import QueryBroker
+from pyswarm.manager.resources.volume_records.copies import volume_ref
+from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
+from pyswarm.manager.volume_data.backups import records, replacement
+from pyswarm.manager.volume_data.operations.restorability import PathReports
+from pyswarm.manager.volume_data.projects import choice, data, restore, unsent
+from pyswarm.manager.volume_data.projects.unsent import UnsentCopy, UnsentSet
+from pyswarm.proto.control import calls
+from pyswarm.proto.queries import LIST_VOLUMES
+from pyswarm.proto.v1 import control_pb2 as pb
+
+
+class UnsentData:
+    """Runs on the leader only; every method may raise NotLeader. The client asks for the plan, backs up each
+    copy, and then asks for the restore of these backups."""
+
+    def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
+        self._store = store
+        self._raft = raft
+        self._queries = queries
+
+    @handles(calls.PLAN_UNSENT_RESTORE)
+    async def plan(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+        """Returns which volume gets each copy. Raises the error that the restore would."""
+        copies, reports = await self._ask(decoded(request.options, UnsentRestoreRequest))
+        view = self._store.view
+        # The backups do not exist yet, so this plans for archives, whose size is not known either.
+        plans = _plan_replacements(view, copies, [StreamEnd()] * len(copies), reports)
+        return object_reply(
+            ProjectData(
+                parts=tuple(
+                    Part(volume=data.shown(view, copy.volume), unsent=volume_ref(view, copy.source))
+                    for copy in copies
+                ),
+                mount_points=tuple(data.shown(view, plan.volume) for plan in plans if plan.is_mount_point),
+                project=data.only_project(view, [copy.volume for copy in copies]),
+            )
+        )
+
+    @handles(calls.RESTORE_UNSENT)
+    async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+        """Starts the restore of the copies' backups, unless a backup of the present data is in progress."""
+        wanted = decoded(request.options, UnsentRestoreRequest)
+        copies, reports = await self._ask(wanted)
+
+        def build(tx: Transaction) -> ProjectData:
+            volumes = [tx.view.volumes.find(copy.volume.id) for copy in copies]
+            if running := data.running_backup(tx.view, volumes):
+                return ProjectData(waits_for=running)
+            backups = [records.find_backup(callers_view(tx.view), ref) for ref in wanted.backups]
+            if [backup.repository.volume_id for backup in backups] != [copy.source.uid for copy in copies]:
+                raise InvalidArgument("name one backup of each unsent copy, in the order of the copies")
+            plans = _plan_replacements(tx.view, copies, backups, reports)
+            if project := data.only_project(tx.view, volumes):
+                op = restore.begin(tx, project, plans, "", stays_stopped=False)
+            else:
+                op = restore.begin_without_project(tx, plans)
+            return ProjectData(operations=(op.id,))
+
+        return object_reply(await self._store.update(build, reason="unsent restore"))
+
+    async def _ask(self, wanted: UnsentRestoreRequest) -> tuple[list[UnsentCopy], PathReports]:
+        """Returns the copies that a request names, and what the nodes say about the paths that are to get them."""
+        await self._raft.read_barrier()
+        await self._store.require_readers(features.UNSENT_DATA)
+        node = _node_of(self._store.view, wanted.copies)
+        listed = await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())
+        paths = [copy.source.spec.name for copy in unsent.paths_in_place(self._store.view, node.id)]
+        infos = await inspect_paths(self._queries, node.id, paths)
+        reports = by_volume_id({node.id: list(infos)}, {node.id: list(infos.values())})
+        view = self._store.view
+        copies = _choose(
+            view, unsent.unsent_sets(view, node.id, [volume.name for volume in listed], reports), wanted
+        )
+        return copies, await ask_before_restore(self._queries, view, [copy.volume for copy in copies])
+
+
+async def unsent_path(view: View, queries: QueryBroker, ref: str) -> Volume | None:
+    """Returns a stand-in for the record of ``NODE:/PATH`` if a failover has left that path behind, and the caller
+    sees the path that has continued. Raises FailedPrecondition if its files are gone."""
+    node_ref, path = split_ref(ref)
+    if not node_ref or not is_path(path):
+        return None
+    for node in view.nodes.values():
+        if node_ref not in (node.id, node.description.hostname) or node.status.is_away:
+            continue
+        for copy in unsent.paths_in_place(view, node.id):
+            if copy.source.spec.name != path or copy.volume.id not in callers_view(view).volumes:
+                continue
+            require_own_path(require_caller(view, ORIGIN.get()), node.id, path, view)
+            if (await inspect_paths(queries, node.id, [path]))[path].state is not PathState.DATA:
+                raise FailedPrecondition(f"{excerpt(ref)} is empty or missing: mount its disk, or put it back")
+            return copy.source
+    return None
+
+
+def _node_of(view: View, refs: Sequence[str]) -> Node:
+    """Returns the node of the copies, which has to be up."""
+    node_refs = {split_ref(ref)[0] for ref in refs}
+    if len(node_refs) != 1 or "" in node_refs:
+        raise InvalidArgument("name the same node for all unsent data, as in NODE/VOLUME-unsent or NODE:/PATH")
+    node = view.nodes.find(node_refs.pop())
+    if node.status.is_away:
+        raise FailedPrecondition(f"{node.description.hostname} is down: start it, so that its data can be read")
+    return node
+
+
+def _choose(view: View, sets: Sequence[UnsentSet], wanted: UnsentRestoreRequest) -> list[UnsentCopy]:
+    """Returns the copies in the order of the request. Raises an error unless they are all the data of a task."""
+    visible = callers_view(view).volumes
+    by_name = {
+        copy.source.spec.name: (found, copy)
+        for found in sets
+        for copy in found.copies
+        if copy.volume.id in visible
+    }
+    names = [split_ref(ref)[1] for ref in wanted.copies]
+    for ref, name in zip(wanted.copies, names, strict=True):
+        if name not in by_name:
+            raise NotFound(f"{excerpt(ref)} is no data that a failover has left: 'pyswarm status' names that data")
+    found, _ = by_name[names[0]]
+    caller = require_caller(view, ORIGIN.get())
+    if caller is not None and not all(sees(caller, volume, view) for volume in found.volumes):
+        raise PermissionDenied(
+            f"{names[0]} returns only with data that does not belong to {stacks_in_words(caller)} alone: "
+            "ask an admin"
+        )
+    if obstacle := unsent.why_not_returnable(view, found):
+        raise FailedPrecondition(f"{names[0]} cannot return, as {obstacle}: see 'pyswarm status'")
+    chosen = [by_name[name][1] for name in names]
+    if not unsent.is_whole(found, chosen):
+        raise InvalidArgument(f"the data of one task returns together: {_how_to_name_all(view, found)}")
+    return chosen
+
+
+def _how_to_name_all(view: View, found: UnsentSet) -> str:
+    if latest := unsent.latest_copies(found):
+        refs = [volume_ref(view, copy.source) for copy in latest]
+        return f"run {quoted_command('pyswarm volume restore-unsent', *refs)}"
+    names = abridged([volume.spec.name for volume in found.volumes])
+    return f"name one copy of each of {names}, all from the same failover"
+
+
+def _plan_replacements(
+    view: View, copies: Sequence[UnsentCopy], sources: Sequence[Backup | StreamEnd], reports: PathReports
+) -> list[replacement.Plan]:
+    """Returns how each volume gets its data. Raises PermissionDenied if the caller may not replace one."""
+    caller = require_caller(view, ORIGIN.get())
+    volumes = [view.volumes.find(copy.volume.id) for copy in copies]
+    for volume in volumes:
+        require_writable(caller, volume)
+    if size_bytes := sum(volume.settings.size_bytes for volume in volumes):
+        require_allowance(caller, view, size_bytes)
+    plans = choice.plan_replacements(view, list(zip(volumes, sources, strict=True)), reports)
+    for plan in plans:
+        if is_path(plan.volume.spec.name) and plan.node.id != plan.volume.node_id:
+            require_own_path(caller, plan.node.id, plan.volume.spec.name, view)
+    return plans

@@ -1,0 +1,147 @@
+"""Finds the data that failovers have left on a node, and says which of it returns together. Pure.
+
+1. Unsent data is what a node had of a volume or a path when that continued elsewhere from an older copy. The node
+   renames a volume to ``NAME-unsent``. A path keeps its name until the swarm needs its place.
+2. The volumes that one task writes return all or not at all, as a database does not start from different moments.
+3. If a node has copies from several failovers, only those that are known to be the latest are suggested.
+4. Unsent data returns by way of a backup, and stays on its node. That backup is not one of the volume that has
+   continued, so no failover chooses it.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from pyswarm.common.text import abridged
+from pyswarm.common.types import Volume, VolumeSpec
+from pyswarm.common.types.hosts import PathState
+from pyswarm.common.types.volume import VolumeSettings
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.claims import volumes_named
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.outdated import is_unsent, original_name
+from pyswarm.manager.resources.volume_records.paths import paths_on
+from pyswarm.manager.volume_data.backups.sets import by_writers
+from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside
+from pyswarm.manager.volume_data.operations.targets import name_of_node
+
+
+class UnsentCopy(NamedTuple):
+    """What a node has left of ``volume``."""
+
+    #: The volume that has continued.
+    volume: Volume
+    #: The record of the unsent data, or a stand-in for it that is not stored.
+    source: Volume
+    #: Whether it is known to be from the volume's latest failover.
+    is_latest: bool = False
+    #: Several volumes have the name, and nothing says that this is the one that has continued.
+    is_guess: bool = False
+
+
+class UnsentSet(NamedTuple):
+    """The unsent data on one node of the ``volumes`` that one task writes."""
+
+    volumes: list[Volume]
+    copies: list[UnsentCopy]
+
+
+def unsent_sets(view: View, node_id: str, listed_names: Iterable[str], reports: PathReports) -> list[UnsentSet]:
+    """Returns a node's unsent data. ``listed_names`` are the volumes that the node lists, and ``reports`` has what
+    it says about the swarm's paths."""
+    copies = list(_renamed_copies(view, node_id, listed_names))
+    for copy in paths_in_place(view, node_id):
+        report = reports.get(copy.source.id)
+        if report is not None and report.state is PathState.DATA:
+            copies.append(copy)
+    if not copies:
+        return []
+    found = []
+    for volumes in by_writers(view, [volume for volume in view.volumes.values() if not volume.settings.is_cache]):
+        own = [copy for copy in copies if copy.volume in volumes]
+        if own:
+            found.append(UnsentSet(volumes, sorted(own, key=lambda copy: copy.source.spec.name)))
+    return found
+
+
+def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
+    """Yields the unsent paths that a node has under their own names, unless its user has deleted them. They have
+    no record, because a record would let tasks start on them."""
+    for volume in view.volumes.values():
+        source_id = volume_id(node_id, volume.spec.name) if volume.outdated else ""
+        for outdated in volume.outdated:
+            if outdated.is_unsent and outdated.node_id == node_id and source_id not in view.volumes:
+                source = Volume(
+                    id=source_id,
+                    node_id=node_id,
+                    uid=volume_id(source_id, f"{volume.uid}/{outdated.epoch}"),
+                    spec=VolumeSpec(name=volume.spec.name, labels=volume.spec.labels),
+                    settings=VolumeSettings(backup_to=volume.settings.backup_to),
+                )
+                yield UnsentCopy(volume, source, is_latest=True)
+
+
+def _renamed_copies(view: View, node_id: str, listed_names: Iterable[str]) -> Iterator[UnsentCopy]:
+    names = [name for name in listed_names if not is_path(name)]
+    names += [path for path, record in paths_on(view, node_id).items() if not record.is_missing]
+    for name in names:
+        source = view.volumes.get(volume_id(node_id, name))
+        if source is None:
+            source = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name))
+        if not is_unsent(source):
+            continue
+        ref = on_host(name_of_node(view, node_id), name)
+        named = volumes_named(view, original_name(name))
+        candidates = [UnsentCopy(volume, source, volume.replication.unsent == ref) for volume in named]
+        candidates = [copy for copy in candidates if not copy.volume.settings.is_cache]
+        known = [copy for copy in candidates if copy.is_latest or has_returned(view, copy)]
+        if known:
+            yield known[0]
+        elif candidates:
+            yield candidates[0]._replace(is_guess=len(candidates) > 1)
+
+
+def has_returned(view: View, copy: UnsentCopy) -> bool:
+    """Returns whether the volume's data was last replaced by a backup of the unsent data."""
+    replacement = copy.volume.replacement
+    if replacement is None or not copy.source.uid:
+        return False
+    backups = (backup for backup in view.backups.values() if backup.original_id == replacement.backup_id)
+    return any(backup.repository.volume_id == copy.source.uid for backup in backups)
+
+
+def why_not_returnable(view: View, unsent: UnsentSet) -> str:
+    """Returns why the data cannot return together, whichever copies are chosen, or an empty text."""
+    node_id = unsent.copies[0].source.node_id
+    hostname = name_of_node(view, node_id)
+    for copy in unsent.copies:
+        if copy.is_guess:
+            return f"several hosts have data in {copy.volume.spec.name}"
+    lacking = [volume for volume in unsent.volumes if not _copies_of(unsent, volume)]
+    for volume in lacking:
+        if not is_path(volume.spec.name) and any(outdated.node_id == node_id for outdated in volume.outdated):
+            return f"{hostname} has not renamed its outdated {volume.spec.name} yet"
+    if lacking:
+        names = abridged([volume.spec.name for volume in lacking])
+        return f"the same task writes to {names}, of which {hostname} has no unsent data"
+    for volume in unsent.volumes:
+        if is_path(volume.spec.name) and (inner := recorded_inside(view, volume.node_id, volume.spec.name)):
+            return f"{volume.spec.name} contains {inner[0].spec.name}, which is kept by itself"
+    return ""
+
+
+def latest_copies(unsent: UnsentSet) -> list[UnsentCopy]:
+    """Returns the copy of each volume that the latest failover has left. Empty unless all of them are known."""
+    if is_whole(unsent, unsent.copies):
+        return unsent.copies
+    latest = [copy for copy in unsent.copies if copy.is_latest]
+    return latest if is_whole(unsent, latest) else []
+
+
+def is_whole(unsent: UnsentSet, chosen: Sequence[UnsentCopy]) -> bool:
+    """Returns whether the chosen copies are exactly one for each volume of the set."""
+    return sorted(copy.volume.id for copy in chosen) == sorted(volume.id for volume in unsent.volumes)
+
+
+def _copies_of(unsent: UnsentSet, volume: Volume) -> list[UnsentCopy]:
+    return [copy for copy in unsent.copies if copy.volume.id == volume.id]

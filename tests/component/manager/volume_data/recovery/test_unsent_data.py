@@ -1,0 +1,270 @@
+"""On a simulated swarm: the writes that a failover has left behind are named, and return together."""
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+from support.simulated.host import Container, Data, Directory, Host
+from support.simulated.world import World, simulated_swarm
+
+from pyswarm.cli.commands.backup import commands as backup_commands
+from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.types import User, Volume
+from pyswarm.common.types.volume import OutdatedCopy
+from pyswarm.manager.consensus.state import entry
+
+GOLDEN = Path(__file__).parents[4] / "golden/state/volume_unsent_path_v6.hex"
+DATA, WAL = "/srv/app/data", "/srv/app/my wal"
+VOLUMES, PATHS, MIXED = ("app_data", "app_wal"), (DATA, WAL), ("app_data", WAL)
+SAVED, UNSENT, LATER = (1,), (1, 2), (1, 3)
+
+
+class Database:
+    """A service that writes to two volumes or paths. It notes the data on which each of its tasks starts."""
+
+    world: World
+
+    def __init__(self) -> None:
+        self.names: tuple[str, ...] = ()
+        self.started_on: list[set[Data]] = []
+
+    def started(self, host: Host, container: Container) -> None:
+        self.started_on.append({host.volumes[name].data for name in container.volumes.values()})
+
+    def stopping(self, host: Host, container: Container) -> None: ...
+    def deleted(self, host: Host, data: Data, is_backup: bool) -> None: ...
+
+    def run(self, command: str, *, is_ok: bool = True) -> str:
+        outcome = self.world.pyswarm(*shlex.split(command.removeprefix("pyswarm ")))
+        assert outcome.is_ok is is_ok, outcome.output
+        self.world.wait(5)
+        return outcome.output
+
+    def up(self, names: tuple[str, ...]) -> None:
+        self.names = names
+        mounts = [f"{name.removeprefix('app_')}:/mount{number}" for number, name in enumerate(names)]
+        volumes: dict[str, Any] = {name.removeprefix("app_"): {} for name in names if name in VOLUMES}
+        self.world.write_project({"db": {"image": "db", "pull_policy": "never", "volumes": mounts}}, volumes)
+        self.run("compose up -d")
+
+    def back_up(self, name: str) -> str:
+        self.run(f"volume backup '{name}'")
+        return self.run(f"backup ls -q '{name}'").split()[0]
+
+    def home(self) -> Host:
+        up = (host for host in self.world.hosts if host.is_up)
+        (home,) = (host for host in up if any(container.is_running for container in host.users(self.names[0])))
+        return home
+
+    def write(self, data: Data) -> None:
+        for name in self.names:
+            self.home().volumes[name].data = data
+
+    def fail_over(self, unsent: Data = UNSENT) -> Host:
+        """Returns the former host, which has come back with writes that are in no backup."""
+        lost = self.home()
+        self.write(SAVED)
+        for name in self.names:
+            self.back_up(name)
+        self.world.wait(70)
+        self.write(unsent)
+        self.world.run(self.world.lose(lost))
+        self.world.wait(15)
+        self.run(f"node failover --force {lost.name}")
+        self.write(LATER)
+        self.world.bring_back(lost)
+        self.world.wait(70)
+        return lost
+
+    def status(self) -> Any:
+        self.world.wait(70)
+        return json.loads(self.world.pyswarm("status", "--format", "json").output)
+
+    def unsent_problems(self) -> list[Any]:
+        return [problem for problem in self.status()["Problems"] if problem["ID"].endswith("/unsent")]
+
+    def suggested(self) -> str:
+        (problem,) = self.unsent_problems()
+        (command,) = problem["Commands"]
+        return str(command)
+
+
+@pytest.fixture
+def db(tmp_path: Path) -> Iterator[Database]:
+    db = Database()
+    with simulated_swarm(tmp_path, 0, db, workers=2) as db.world:
+        db.run("node update --availability pause m1")
+        db.world.later(0, db.world.status.run)
+        db.world.later(0, db.world.status.losses.run)
+        yield db
+
+
+@pytest.mark.parametrize("names", [VOLUMES, PATHS, MIXED])
+def test_the_suggested_command_returns_all_data_of_the_task(db: Database, names: tuple[str, ...]) -> None:
+    db.up(names)
+    lost = db.fail_over()
+    (problem,) = db.unsent_problems()
+    assert all(name in problem["Title"] for name in (*names, lost.name))
+    db.started_on.clear()
+    said = db.run(f"{db.suggested()} --force")
+    assert db.started_on == [{UNSENT}]
+    assert db.status()["Problems"] == []
+
+    db.run(said.partition("Bring it back: ")[2].splitlines()[0] + " --force")
+    assert db.started_on == [{UNSENT}, {LATER}]
+    assert len(db.unsent_problems()) == 1
+
+    for line in said.partition("Once you no longer need it:\n")[2].splitlines():
+        if line.startswith("  pyswarm "):
+            db.run(line.strip())
+    for path in set(names) & set(PATHS):
+        del lost.volumes[path]
+    assert db.status()["Problems"] == []
+
+
+def test_a_service_outside_any_project_gets_its_data_back(db: Database) -> None:
+    db.names = ("data", "wal")
+    db.run("service create -d --no-resolve-image --name db --mount src=data,dst=/a --mount src=wal,dst=/b db")
+    db.fail_over()
+    db.started_on.clear()
+    db.run(f"{db.suggested()} --force")
+    assert db.started_on == [{UNSENT}]
+
+
+@pytest.mark.parametrize("layout", ["link", "disk"])
+def test_a_path_behind_a_link_or_on_a_disk_returns(db: Database, layout: str) -> None:
+    host = db.world.hosts[1]
+    host.volumes[DATA] = Directory(SAVED)
+    if layout == "link":
+        host.links[DATA] = "/srv/large/data"
+    else:
+        host.disks.add(DATA)
+    db.up((DATA,))
+    db.fail_over()
+    db.run(f"{db.suggested()} --force")
+    assert db.started_on[-1] == {UNSENT}
+
+
+@pytest.mark.parametrize("is_disk", [False, True])
+def test_a_path_is_still_named_after_a_move_has_taken_its_place(db: Database, is_disk: bool) -> None:
+    db.up((DATA,))
+    if is_disk:
+        db.home().disks.add(DATA)
+    lost = db.fail_over()
+    db.run(f"volume move -q {DATA} {lost.name}")
+    kept = f"{DATA}/.pyswarm-kept/data-unsent" if is_disk else f"{DATA}-unsent"
+    assert db.suggested() == f"pyswarm volume restore-unsent {lost.name}:{kept}"
+    assert kept not in [entry["Name"] for entry in db.status().get("Unprotected", ())]
+    db.run(f"{db.suggested()} --force")
+    assert db.started_on[-1] == {UNSENT}
+    del lost.volumes[kept]
+    assert db.status()["Problems"] == []
+
+
+def test_the_copy_that_a_move_leaves_has_no_unsent_writes(db: Database) -> None:
+    db.up(PATHS)
+    db.write(SAVED)
+    former = db.home()
+    (other,) = (host for host in db.world.hosts[1:] if host is not former)
+    db.run(f"volume move -q {DATA} {other.name}")
+    assert db.unsent_problems() == []
+    assert "is no data that a failover" in db.run(f"volume restore-unsent -f {former.name}:{DATA}", is_ok=False)
+
+
+def test_a_part_of_the_data_does_not_return(db: Database) -> None:
+    db.up(VOLUMES)
+    lost = db.fail_over()
+    db.started_on.clear()
+    part = f"volume restore-unsent --force {lost.name}/app_wal-unsent"
+    assert f"'{db.suggested()}'" in db.run(part, is_ok=False)
+    db.run(f"volume rm {lost.name}/app_data-unsent")
+    assert "the same task writes to app_data" in db.run(part, is_ok=False)
+    assert db.suggested() == f"pyswarm volume backup {lost.name}/app_wal-unsent"
+    assert db.started_on == []
+
+
+@pytest.mark.parametrize("names", [VOLUMES, MIXED])
+def test_the_copies_of_the_latest_failover_are_suggested(db: Database, names: tuple[str, ...]) -> None:
+    db.up(names)
+    for number in (4, 5, 6):
+        lost = db.fail_over((1, number))
+    (problem,) = (problem for problem in db.unsent_problems() if f"on {lost.name}" in problem["Title"])
+    db.run(f"{problem['Commands'][0]} --force")
+    assert db.started_on[-1] == {(1, 6)}
+
+
+@pytest.mark.parametrize("names", [VOLUMES, PATHS])
+def test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host(
+    db: Database, names: tuple[str, ...]
+) -> None:
+    db.run("swarm update --volume-backup-every 60s")
+    db.up(names)
+    db.world.wait(70)
+    lost = db.fail_over()
+    for ref in shlex.split(db.suggested())[3:]:
+        db.run(f"volume backup '{ref}'")
+    db.world.wait(200)
+    assert "No service depends on" in db.run(f"node failover --dry-run {lost.name}")
+    summary = db.status()["HostLoss"]
+    assert "unsent" not in summary
+    db.run("compose backup")
+    assert "unsent" not in db.run("compose restore --force")
+    assert {directory.data for directory in lost.volumes.values()} == {UNSENT}
+
+
+def test_a_failover_never_continues_from_a_backup_of_unsent_data(db: Database) -> None:
+    db.up((DATA,))
+    lost = db.fail_over()
+    db.run(f"volume backup {lost.name}:{DATA}")
+    second = db.home()
+    db.world.run(db.world.lose(second))
+    db.world.wait(15)
+    db.run(f"node failover --force {second.name}")
+    assert db.started_on[-1] != {UNSENT}
+
+
+def test_only_a_user_with_the_stack_and_bind_returns_a_path(db: Database) -> None:
+    db.up(MIXED)
+    db.fail_over()
+    command = f"{db.suggested()} --force"
+    operator = User(name="ann", role="operator", stacks=("app",))
+    with db.world.as_user(replace(operator, stacks=("other",), allowed=("bind",))):
+        assert "is no data that a failover" in db.run(command, is_ok=False)
+        db.run(f"volume backup '{shlex.split(command)[3]}'", is_ok=False)
+    with db.world.as_user(operator):
+        assert "--allow bind" in db.run(command, is_ok=False)
+    with db.world.as_user(replace(operator, allowed=("bind",))):
+        db.run(command)
+    assert db.started_on[-1] == {UNSENT}
+
+
+def test_replacing_one_member_of_a_set_names_the_others(db: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    db.up(MIXED)
+    db.write(SAVED)
+    backup_id = db.back_up("app_data")
+    db.write(LATER)
+    command, other = f"volume restore --replace {backup_id} app_data", f"{db.home().name}:{WAL}"
+    with monkeypatch.context() as patched:
+        patched.setattr(backup_commands, "_has_terminal", lambda: True)
+        said = db.run(command, is_ok=False)
+        assert other in said
+        assert "Are you sure" in said
+        assert db.home().volumes["app_data"].data == LATER
+        assert "Are you sure" not in db.run(f"{command} --force")
+    assert f"WARNING: app_data forms a set with {other}" in db.run(command)
+    assert db.home().volumes["app_data"].data == SAVED
+
+
+def test_replacing_a_volume_that_is_alone_asks_nothing(db: Database) -> None:
+    db.up(("app_data",))
+    backup_id = db.back_up("app_data")
+    assert "forms a set" not in db.run(f"volume restore --replace {backup_id} app_data")
+
+
+def test_an_unsent_path_is_stored_in_format_6() -> None:
+    volume = Volume(id="v", outdated=(OutdatedCopy(node_id="n", epoch=1, is_unsent=True),))
+    assert (bytes(entry.encode_object(volume)).hex(), format_of(volume)) == (GOLDEN.read_text().strip(), 6)
