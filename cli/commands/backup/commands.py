@@ -18,6 +18,7 @@ from pyswarm.cli.shared.errors import CliError, UsageError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.tasks.progress.operation import follow
+from pyswarm.common.command_lines import command_line
 from pyswarm.common.text import escaped
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.archive import HEADER_BYTES, read_header
@@ -107,10 +108,12 @@ def restore(client: Client, source: str, name: str, node: str, replace: bool, de
     if finished is None or not (result := finished["Result"]):
         return
     if finished["Kind"] == "replacement":
+        way_back = command_line("pyswarm volume restore --replace", result, finished["Name"])
+        removal = "delete it on that host" if is_path(name) else command_line("pyswarm volume rm", result)
         notice = (
             f"The replaced data is kept as volume {result}.",
-            f"  Bring it back: pyswarm volume restore --replace {result} {finished['Name']}",
-            f"  Remove it:     {'delete it on that host' if is_path(name) else f'pyswarm volume rm {result}'}",
+            f"  Bring it back: {way_back}",
+            f"  Remove it:     {removal}",
         )
         print(*map(escaped, notice), sep="\n", file=sys.stderr)
     emit(result)

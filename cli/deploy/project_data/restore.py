@@ -1,6 +1,5 @@
 """Plans, shows and follows the restore of a project's data."""
 
-import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
@@ -16,7 +15,7 @@ from pyswarm.cli.shared.units import ago, parse_time
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.cli.tasks.states import is_stopped
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.text import escaped
 
 
@@ -83,8 +82,8 @@ def show_stop(project: str, mount_points: Sequence[str]) -> None:
 def _why(part: Any) -> str:
     if not part.get("BackupID"):
         return str(part["Reason"])
-    command = f"pyswarm volume restore --replace {truncated_id(part['BackupID'])} {shlex.quote(part['Volume'])}"
-    return f"{part['Reason']}; '{command}' restores it for all of them"
+    command = quoted_command("pyswarm volume restore --replace", truncated_id(part["BackupID"]), part["Volume"])
+    return f"{part['Reason']}; {command} restores it for all of them"
 
 
 def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
@@ -102,7 +101,8 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
 def show_replaced(project: str, time: str) -> None:
     """Prints the way back to the data that a restore has replaced."""
     note(f"The replaced data is kept with each volume, under a name that ends with {time}.")
-    note(f"  Bring it back: pyswarm compose -p {project} restore --replaced {time}")
+    way_back = command_line("pyswarm compose", option("-p", project), "restore", option("--replaced", time))
+    note(f"  Bring it back: {way_back}")
 
 
 def wait_until_restarted(client: Client, project: str) -> None:

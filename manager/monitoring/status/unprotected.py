@@ -10,7 +10,7 @@ from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, node_ref, sentence
+from pyswarm.manager.monitoring.status.wording import node_name, sentence
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.outdated import is_unsent
@@ -55,7 +55,7 @@ def _schedule_command(view: View, volume: Volume) -> str:
     if volume.claims and not defaults.has_own_interval(volume) and not defaults.swarm_interval_s(view):
         return command_line("pyswarm swarm update --volume-backup-every 1h")
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "30s")]
-    ref = on_host(node_ref(view, view.nodes.find(volume.node_id)), volume.spec.name)
+    ref = on_host(view.nodes.ref_of(volume.node_id), volume.spec.name)
     return command_line("pyswarm volume update --backup-every 1d", *pause, ref)
 
 

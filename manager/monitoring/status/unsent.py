@@ -8,7 +8,7 @@ from pyswarm.common.types import Node
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, node_ref
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects.data import shown
 from pyswarm.manager.volume_data.projects.unsent import (
@@ -61,7 +61,7 @@ def _way_back(
     view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
 ) -> tuple[str, tuple[str, ...]]:
     """Returns a sentence on how to get the writes back, and the commands for that."""
-    host = node_ref(view, node)
+    host = view.nodes.ref_of(node.id)
     obstacle, latest = why_not_returnable(view, unsent), latest_copies(unsent)
     if not obstacle and any(copy in waiting for copy in latest):
         refs = [on_host(host, copy.source.spec.name) for copy in latest]
@@ -76,7 +76,7 @@ def _way_back(
 
 def _removal(view: View, node: Node, names: Sequence[str]) -> str:
     ways = []
-    if refs := [on_host(node_ref(view, node), name) for name in names if not is_path(name)]:
+    if refs := [on_host(view.nodes.ref_of(node.id), name) for name in names if not is_path(name)]:
         ways.append(f"run {quoted_command('pyswarm volume rm', *refs)}")
     if paths := [name for name in names if is_path(name)]:
         ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node_name(node)}")

@@ -102,9 +102,8 @@ def is_lost(view: View, volume: Volume) -> bool:
 def volume_ref(view: View, volume: Volume) -> str:
     """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node by the
     time that the command is typed."""
-    hostname = hostname_of(view, volume)
-    is_unique = not is_gone(view, volume.node_id) and len(view.nodes.named(hostname)) == 1
-    return on_host(hostname if is_unique else volume.node_id, volume.spec.name)
+    host = volume.node_id if is_gone(view, volume.node_id) else view.nodes.ref_of(volume.node_id)
+    return on_host(host, volume.spec.name)
 
 
 def recovery_command(view: View, volume: Volume, copy: Copy) -> str:

@@ -34,7 +34,7 @@ from pyswarm.common.types.volume import Replacement, VolumeSettings
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.claims import put_volume
-from pyswarm.manager.resources.volume_records.copies import copies_of, removal_command
+from pyswarm.manager.resources.volume_records.copies import copies_of, removal_command, volume_ref
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import with_own_copy
@@ -116,7 +116,7 @@ def plan(
     if volume.replication.newer_node_id:
         raise FailedPrecondition(
             f"another node has a newer copy of volume {name}: run "
-            f"{quoted_command('pyswarm volume failover', name)} first"
+            f"{quoted_command('pyswarm volume failover', volume_ref(view, volume))} first"
         )
     planned = Plan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
@@ -245,7 +245,8 @@ def _node_for(view: View, volume: Volume, named: Node | None, reports: PathRepor
 
 def _standby_in_the_way(view: View, volume: Volume) -> str:
     if any(copy.backup is None for copy in copies_of(view, volume)):
-        return f"its standby is there: run {quoted_command('pyswarm volume failover', volume.spec.name)} first"
+        failover = quoted_command("pyswarm volume failover", volume_ref(view, volume))
+        return f"its standby is there: run {failover} first"
     removal = in_quotes(removal_command(view, volume))
     return (
         f"an incomplete standby is there: run {removal} while its services are removed, "
@@ -268,7 +269,7 @@ def _require_swappable(view: View, planned: Plan, other: Volume) -> None:
         partner = f"a path in {directory}" if directory else "another named volume"
         raise FailedPrecondition(f"{volume.spec.name} is swapped only with {partner}: use a backup of {ref}")
     if other.node_id != node.id:
-        command = quoted_command("pyswarm volume move", ref, node.description.hostname)
+        command = quoted_command("pyswarm volume move", volume_ref(view, other), view.nodes.ref_of(node.id))
         raise FailedPrecondition(f"{ref} is on another node: run {command} first")
     if its.standby or tasks_using(view, other):
         raise FailedPrecondition(f"{ref} is in use or has a standby: use a backup of it")

@@ -16,7 +16,7 @@ from itertools import takewhile
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.command_lines import option, quoted_command
+from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Service, Volume
@@ -87,7 +87,9 @@ def _begin(
         if (earlier := next((e for e in failed if _has_got(volume, source, e, replaced)), None)) is not None:
             # A second swap would put its replaced data back, or give the restored data that name.
             text = f"{data.shown(tx.view, volume)} was swapped by an earlier attempt"
-            way_back = "" if replaced else f": 'compose restore --replaced {earlier.result}' brings its data back"
+            compose = command_line("pyswarm compose", option("-p", op.spec.name))
+            restore = quoted_command(compose, "restore", option("--replaced", earlier.result))
+            way_back = "" if replaced else f": {restore} brings its data back"
             op = replace(op, warnings=(*op.warnings, text + way_back))
             continue
         part = replacement.begin(tx, planned)

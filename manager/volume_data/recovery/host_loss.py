@@ -185,7 +185,9 @@ class LossPlanner:
             )
         needed = 3 - len(managers)
         workers = sorted(
-            n.description.hostname for n in self._nodes.values() if n.id not in managers and not n.status.is_away
+            self._view.nodes.ref_of(node.id)
+            for node in self._nodes.values()
+            if node.id not in managers and not node.status.is_away
         )
         if len(workers) < needed:
             return Problem(

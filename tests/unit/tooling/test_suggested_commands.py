@@ -15,10 +15,6 @@ AWKWARD_VALUES = ["h1:/srv/my data", "--force", '-ann\'s "$HOME" `x` *']
 TYPED_COMMAND = "cli/parsing/typed_command.py"
 #: The files in which a text may have a value in what looks like a command, each with the reason.
 EXEMPT_FILES = {
-    "cli/commands/backup/commands.py": "not converted yet",
-    "cli/deploy/project_data/restore.py": "not converted yet",
-    "manager/monitoring/status/unsent.py": "not converted yet",
-    "manager/volume_data/projects/restore.py": "not converted yet",
     "cli/commands/compose/group.py": "the output of 'compose version'",
     "cli/main.py": "the path of a command, which has no values",
     "common/volumes/archive.py": "the header of an archive",

@@ -1,5 +1,6 @@
 """On a simulated swarm: the commands that it prints work in a shell, whatever the names in them."""
 
+import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -65,6 +66,18 @@ def test_the_remedies_in_the_status_name_a_missing_path(user: User, path: str) -
     remedies = user.run("status", is_ok=False)
     assert parse(suggestion(remedies, "pyswarm volume rm")).operands == [on_host(host.name, path)]
     assert parse(suggestion(remedies, "pyswarm volume restore")).operands[1] == on_host(host.name, path)
+
+
+@pytest.mark.parametrize("path", PATHS)
+def test_a_restore_prints_the_way_back(user: User, path: str) -> None:
+    host = deploy(user, path)
+    backup_id = back_up(user, path)
+    host.volumes[path].data = (1, 2)
+    output = paste(user, command_line("pyswarm volume restore --replace", backup_id, path))
+    assert host.volumes[path].data == (1,)
+    (way_back,) = re.findall(r"Bring it back: (.*)", output)
+    paste(user, way_back)
+    assert host.volumes[path].data == (1, 2)
 
 
 def test_a_command_names_the_right_one_of_two_nodes_with_one_name(user: User) -> None:
