@@ -42,10 +42,10 @@ def project_of_container(labels: Mapping[str, str]) -> str:
     return ""
 
 
-def is_volume_of_compose(name: str, labels: Mapping[str, str]) -> bool:
-    """Whether Docker Compose has made this volume of a project. The swarm gives a name to each volume that it
-    makes for a project, so an anonymous volume has moved in too."""
-    return COMPOSE_PROJECT_LABEL in labels or is_anonymous(name, labels)
+def is_volume_of_compose(name: str, labels: Mapping[str, str], project: str) -> bool:
+    """Whether Docker Compose has made this volume for the project that uses it. The swarm gives a name to each
+    volume that it makes for a project, so an anonymous volume has moved in too."""
+    return labels.get(COMPOSE_PROJECT_LABEL) == project or is_anonymous(name, labels)
 
 
 def cluster_network_of(labels: Mapping[str, str]) -> str:

@@ -76,7 +76,7 @@ def remove_volumes(
     until_s = time.monotonic() + _IN_USE_TIMEOUT_S
     for volume in sorted(volumes, key=lambda volume: (volume["Name"], volume["Pyswarm"]["Hostname"])):
         shown = on_host(volume["Pyswarm"]["Hostname"], volume["Name"])
-        if what := _kept_as(volume, is_in_swarm=is_in_swarm):
+        if what := _kept_as(volume, project, is_in_swarm=is_in_swarm):
             warn(None, [f"{what} stays: {quoted_command('pyswarm volume rm', shown)} deletes it"])
             continue
         emit_lines([f"Removing volume {shown}"])
@@ -87,14 +87,14 @@ def remove_volumes(
     return errors
 
 
-def _kept_as(volume: Volume, *, is_in_swarm: bool) -> str:
+def _kept_as(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
     """Describes a volume that stays by the rules 2 to 4. Returns an empty text for any other volume."""
     labels = volume.get("Labels") or {}
     if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
         return "the data that a restore has replaced"
     if directory := labels.get(SOURCE_LABEL):
         return f"the data of the directory {directory}"
-    if not is_in_swarm and is_volume_of_compose(volume["Name"], labels):
+    if not is_in_swarm and is_volume_of_compose(volume["Name"], labels, project):
         return "the volume that Docker Compose has made"
     # A volume of the files may have such a name too, but tasks have used that, so the swarm has its settings.
     found = re.search(r"-(unsent|standby)(-\d+)?$", volume["Name"])

@@ -2,7 +2,9 @@
 
 1. A volume that the swarm has created has the stack's label on its engine.
 2. An engine cannot add labels, so a volume that was there before the stack has the label only in its record. The
-   list shows that label too, unless the node's release cannot tell whether rule 3 applies.
+   list shows that label if Docker Compose has made the volume for the same project, unless the node's release
+   cannot tell whether rule 3 applies. The record alone proves nothing: an external volume gets the label there
+   if its name begins with the stack's.
 3. A filter for a stack's label does not select a volume that has moved out to Docker Compose, although its engine
    may still have the label.
 """
@@ -12,6 +14,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import replace
 
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.ownership import is_volume_of_compose
 from pyswarm.common.types import Node, VolumeInfo
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.manager.consensus.state import View
@@ -29,8 +32,9 @@ def with_recorded_labels(volume: VolumeInfo, node: Node) -> VolumeInfo:
     spec = volume.stored.spec
     if spec.image_mount is not None:
         return replace(volume, labels={**spec.labels, **volume.labels})
-    if STACK_LABEL in spec.labels and reports_foreign_use(node):
-        return replace(volume, labels={STACK_LABEL: spec.labels[STACK_LABEL], **volume.labels})
+    stack = spec.labels.get(STACK_LABEL)
+    if stack and is_volume_of_compose(volume.name, volume.labels, stack) and reports_foreign_use(node):
+        return replace(volume, labels={STACK_LABEL: stack, **volume.labels})
     return volume
 
 

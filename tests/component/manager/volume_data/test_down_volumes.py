@@ -82,6 +82,18 @@ def test_a_volume_that_has_become_external_stays(
     assert NAME in host.volumes
 
 
+@pytest.mark.parametrize("labels", [{}, {COMPOSE_PROJECT_LABEL: "other"}], ids=["the user's", "another project's"])
+def test_an_external_volume_stays_although_nothing_calls_it_external_any_more(
+    world: World, labels: dict[str, str]
+) -> None:
+    world.hosts[1].volumes[NAME] = Directory(data=(1,), labels=labels, is_foreign=True)
+    host = up(world, is_made_by_compose=False, declaration=EXTERNAL)
+    world.write_project({"db": {"image": "db", "pull_policy": "never"}}, {})
+    run(world, "compose up -d")
+    assert NAME not in run(world, "compose down -v")
+    assert NAME in host.volumes
+
+
 def test_a_project_with_invalid_files_is_removed_too(world: World) -> None:
     host = up(world, is_made_by_compose=False)
     write_project(world, {"no such key": True})
