@@ -25,6 +25,8 @@ from pyswarm.common.types.volume import is_anonymous
 COMPOSE_PROJECT_LABEL = "com.docker.compose.project"
 COMPOSE_ONE_OFF_LABEL = "com.docker.compose.oneoff"
 _COMPOSE_CONFIG_HASH_LABEL = "com.docker.compose.config-hash"
+#: On a volume that was external when a project first mounted it, and that is therefore not the project's.
+EXTERNAL_VOLUME_LABEL = "pyswarm.compose.external"
 
 
 def task_of_container(name: str, labels: Mapping[str, str]) -> str:

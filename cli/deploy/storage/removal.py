@@ -3,7 +3,8 @@
 The managers list the project's volumes, with those that have moved in and without those that have moved out. These
 volumes stay all the same:
 
-1. A volume that the project calls external, even if the project has once created it.
+1. A volume that the project calls external, even if the project has once created it. Also a volume that was
+   external at its first use, as the files that said so may be gone.
 2. A volume of Docker Compose while the project is not the swarm's, as after a move that has failed.
 3. The volume of a ``./directory``. Docker Compose never deletes a bind mount's files, so scripts rely on that.
 4. What a restore or a failover has left behind, which may be the last copy of some data.
@@ -27,7 +28,7 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
-from pyswarm.common.docker.ownership import is_volume_of_compose
+from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL, is_volume_of_compose
 from pyswarm.common.errors import InUse, VolumeInUse
 from pyswarm.common.types.replacement import KEPT_INFIX
 from pyswarm.common.volumes.names import on_host
@@ -88,10 +89,12 @@ def remove_volumes(
 
 
 def _kept_as(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
-    """Describes a volume that stays by the rules 2 to 4. Returns an empty text for any other volume."""
+    """Describes a volume that stays by its labels or its name. Returns an empty text for any other volume."""
     labels = volume.get("Labels") or {}
     if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
         return "the data that a restore has replaced"
+    if EXTERNAL_VOLUME_LABEL in labels:
+        return "the external volume"
     if directory := labels.get(SOURCE_LABEL):
         return f"the data of the directory {directory}"
     if not is_in_swarm and is_volume_of_compose(volume["Name"], labels, project):

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes
-from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
+from pyswarm.common.docker.ownership import EXTERNAL_VOLUME_LABEL
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, decode_paths, is_within, source_of
 from pyswarm.common.docker.templates import TemplateValues, has_template
 from pyswarm.common.docker.volume_drivers import lies_elsewhere
@@ -148,6 +149,8 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     labels = {key: unescaped(text) for key, text in options.labels.items()} if options is not None else {}
     stack = task.service_labels.get(STACK_LABEL, "")
     if stack and name.startswith(f"{stack}_"):
+        if STACK_LABEL not in labels and PROJECT_LABEL in task.service_labels:
+            labels[EXTERNAL_VOLUME_LABEL] = "true"
         # The data stays that stack's when the service is gone.
         labels = {**labels, STACK_LABEL: labels.get(STACK_LABEL) or stack}
     return VolumeSpec(

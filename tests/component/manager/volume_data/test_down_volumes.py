@@ -94,6 +94,16 @@ def test_an_external_volume_stays_although_nothing_calls_it_external_any_more(
     assert NAME in host.volumes
 
 
+def test_an_external_volume_stays_after_it_has_moved_to_another_host(world: World) -> None:
+    world.hosts[1].volumes[NAME] = Directory(data=(1,), is_foreign=True)
+    up(world, is_made_by_compose=False, declaration=EXTERNAL)
+    target = world.hosts[2]
+    run(world, f"volume move {NAME} {target.name}")
+    run(world, "compose down")
+    assert "the external volume stays" in run(world, f"compose -p {PROJECT} down -v")
+    assert NAME in target.volumes
+
+
 def test_a_project_with_invalid_files_is_removed_too(world: World) -> None:
     host = up(world, is_made_by_compose=False)
     write_project(world, {"no such key": True})
