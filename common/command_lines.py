@@ -6,7 +6,7 @@
 The rules:
 
 - The first argument has the fixed words of the command, or is a result of ``command_line`` to continue.
-  A value is never put into it in any other way.
+  A value is never put into it in any other way. It is empty if the program itself is a value.
 - Every further text is one operand, whatever characters it has. An option after the fixed words is an ``option``.
 - If an operand begins with a dash, ``--`` is put before it, and later options move before the ``--``.
 - Inside a sentence, a command stands in a kind of quotes that the command itself does not contain.

@@ -5,6 +5,7 @@ from ipaddress import IPv4Address
 
 import msgspec
 
+from pyswarm.common.command_lines import in_quotes
 from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
@@ -336,7 +337,7 @@ def _names(facts: Facts) -> Iterator[Problem]:
         yield _broken(
             f"{facts.failed_lookups[0]}: a route through {facts.diverting_device}, such as a VPN's default route, "
             "takes the packets for this host's containers. Let the VPN leave local networks alone, or run "
-            f"'{_LOCAL_ROUTES_FIRST}' now and at each boot"
+            f"{in_quotes(_LOCAL_ROUTES_FIRST)} now and at each boot"
         )
     elif facts.failed_lookups and not facts.conntrack.is_full:
         yield _broken(

@@ -28,6 +28,7 @@ from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_duration, parse_uint
+from pyswarm.common.command_lines import command_line, option
 
 _ETH_P_ALL = 3
 _SO_ATTACH_FILTER = 26
@@ -40,7 +41,8 @@ _BUFFER_BYTES = 8 << 20
 _LONGEST_WAIT_S = 3600.0
 #: An address without a name makes the names be read again, at most this often.
 _NAMES_AGAIN_S = 2.0
-_INSTALL = f"decoding frames needs scapy, which is not installed here: {sys.executable} -m pip install scapy"
+_PIP = command_line("", sys.executable, option("-m", "pip"))
+_INSTALL = f"decoding frames needs scapy, which is not installed here: {_PIP} install scapy"
 
 
 def _count(text: str) -> int:

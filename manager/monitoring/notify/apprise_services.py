@@ -10,7 +10,6 @@
 import io
 import json
 import logging
-import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -23,7 +22,7 @@ import msgspec
 import requests
 from apprise.conversion import convert_between
 
-from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.manager.monitoring.notify.message import (
     TITLE_PREFIX,
     Message,
@@ -94,7 +93,7 @@ def _missing_requirement(scheme: str) -> str:
             continue
         if libraries := schema["requirements"]["packages_required"]:
             names = [library.replace(" ", "") for library in libraries]
-            install = quoted_command(f"{shlex.quote(sys.executable)} -m pip install", *names)
+            install = quoted_command("", sys.executable, option("-m", "pip"), "install", *names)
             return (
                 f"{scheme}:// needs the Python library {' and '.join(names)}: "
                 f"run {install} on each manager, and again after each upgrade"

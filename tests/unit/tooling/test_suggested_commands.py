@@ -52,7 +52,7 @@ def faults_of(path: str, found: Iterable[tuple[int, Suggestion]]) -> list[str]:
     """Returns a line for each command of a module that the client would refuse or misread."""
     faults = []
     for line_number, suggestion in found:
-        if suggestion.start.split()[0] == "pyswarm":
+        if suggestion.start.partition(" ")[0] == "pyswarm":
             reasons = [why_refused(suggestion, value) for value in AWKWARD_VALUES]
             faults += [f"{path}:{line_number}: {reason}" for reason in reasons if reason][:1]
     return faults
