@@ -12,6 +12,7 @@ from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
+from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 
@@ -26,7 +27,7 @@ RESOLVE_FLAPPING_AFTER_S = 3600.0
 RESOLVE_RECOVERED_AFTER_S = 900.0
 #: A new leader may take this long to learn of problems that only nodes know.
 TAKEOVER_S = 120.0
-MAX_ALERTS = 200
+MAX_ALERTS = MAX_PROBLEMS
 _MAX_AFFECTED = 20
 #: A lost host has these problems before it is down.
 _EARLY_SIGNS = ("role", "heartbeats")

@@ -52,7 +52,8 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
 
-MAX_PROBLEMS = 50
+#: Only listed problems are announced, and a summary refers to the status for those that it leaves out.
+MAX_PROBLEMS = 200
 #: The nearer to the root, the earlier.
 _KINDS = ("swarm", "node", "network", "volume", "service", "domain", "backup")
 
