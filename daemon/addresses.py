@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.network.host_addresses import HostAddress, candidates, is_public
-from pyswarm.common.system.interfaces import links
+from pyswarm.common.system.interfaces import links, source_towards
 from pyswarm.common.text import is_number
-from pyswarm.daemon.ownaddress import source_towards
 
 #: The port at which managers reach one another, unless the user chooses another. Nodes join at the next port.
 DEFAULT_PORT = 2377

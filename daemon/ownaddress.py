@@ -6,31 +6,17 @@ user gave when joining: the host's tasks keep running, and when the given addres
 that came up late, it is used again. So nothing of this is stored, and one rule does for all hosts.
 """
 
-import socket
 from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.system.interfaces import source_towards
 from pyswarm.overlay.api import OverlayError, own_addrs
 
 log = get_logger("node")
 
 #: A host without its address hears nothing, and counts as down after three missed heartbeats.
 POLL_INTERVAL_S = 1.0
-_DISCARD_PORT = 9
-
-
-def source_towards(addr: str) -> str:
-    """Returns the address from which this host would send to ``addr``, or an empty text without a route.
-
-    The kernel only looks at its routes; nothing is sent.
-    """
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        try:
-            probe.connect((addr, _DISCARD_PORT))
-        except OSError:
-            return ""
-        return str(probe.getsockname()[0])
 
 
 def present_addr(

@@ -1,10 +1,13 @@
 """Lists this host's network interfaces."""
 
 import json
+import socket
 import subprocess
 from typing import Any
 
 _TIMEOUT_S = 10
+
+_DISCARD_PORT = 9
 
 
 def links() -> list[dict[str, Any]]:
@@ -15,3 +18,16 @@ def links() -> list[dict[str, Any]]:
     except subprocess.SubprocessError as exc:
         raise OSError(f"cannot list this host's addresses: {exc}") from exc
     return list(json.loads(output or "[]"))
+
+
+def source_towards(addr: str) -> str:
+    """Returns the address from which this host would send to ``addr``, or an empty text without a route.
+
+    The kernel only looks at its routes; nothing is sent.
+    """
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.connect((addr, _DISCARD_PORT))
+        except OSError:
+            return ""
+        return str(probe.getsockname()[0])

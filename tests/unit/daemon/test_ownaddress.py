@@ -4,7 +4,8 @@ import pytest
 from support.virtual_clock import VirtualClock
 
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.daemon.ownaddress import POLL_INTERVAL_S, OwnAddress, present_addr, source_towards
+from pyswarm.common.system.interfaces import source_towards
+from pyswarm.daemon.ownaddress import POLL_INTERVAL_S, OwnAddress, present_addr
 from pyswarm.daemon.state import Membership
 
 JOINED, OTHER, THIRD = "192.0.2.2", "192.0.2.77", "198.51.100.7"
