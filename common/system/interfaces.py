@@ -1,4 +1,4 @@
-"""Lists this host's network interfaces."""
+"""Lists this host's network interfaces, and finds the address from which the host reaches another."""
 
 import json
 import socket
