@@ -3,6 +3,7 @@
 from safeguard import Mutant, safeguard
 
 _OPERATION = "component/manager/volume_data/backups/test_replacement.py"
+_UNSENT = "component/manager/volume_data/recovery/test_unsent_data.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(
@@ -28,5 +29,21 @@ MUTANTS: tuple[Mutant, ...] = (
         "actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA",
         "actions.DROP_REPLICA",
         f"{_OPERATION}::test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept",
+    ),
+    safeguard(
+        "unsent-part-returns",
+        "the unsent data of a task returns all or not at all",
+        "is_whole",
+        "sorted(copy.volume.id for copy in chosen) == sorted(volume.id for volume in unsent.volumes)",
+        "True",
+        f"{_UNSENT}::test_a_part_of_the_data_does_not_return",
+    ),
+    safeguard(
+        "unsent-data-counts",
+        "unsent data does not count in the loss of a host",
+        "LossPlanner._moves",
+        "if all(map(is_unsent, group.volumes)):",
+        "if False:",
+        f"{_UNSENT}::test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host",
     ),
 )
