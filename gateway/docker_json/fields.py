@@ -119,7 +119,7 @@ def _refuse(value: Any, path: str, harmless: Harmless) -> None:
     """Raises for an unknown field that is not empty, naming the innermost one that is not."""
     if value is None or harmless.get(path, is_empty)(value):
         return
-    if isinstance(value, dict):
+    if isinstance(value, dict) and value:
         for name, item in value.items():
             _refuse(item, f"{path}.{name}", harmless)
         return

@@ -33,6 +33,8 @@ EXTRAS = "Pyswarm"
 _SERVICE_HARMLESS: Harmless = {
     # Only Windows has other values.
     "TaskTemplate.ContainerSpec.Isolation": lambda v: v in ("", "default"),
+    # Even an empty object makes the config a credential spec for Windows.
+    "TaskTemplate.ContainerSpec.Configs.Runtime": lambda _v: False,
     # Which version the tasks have, which the cluster decides.
     "TaskTemplate.ContainerSpec.Secrets.Pyswarm": lambda _v: True,
     "TaskTemplate.ContainerSpec.Configs.Pyswarm": lambda _v: True,
