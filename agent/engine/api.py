@@ -83,6 +83,8 @@ class ContainerInfo(msgspec.Struct, frozen=True, kw_only=True):
     net_admin: bool | None = None
     ports: tuple[PortConfig, ...] = ()
     macs: Mapping[str, str] = {}
+    #: The engine's names of the networks that it is connected to; None if the engine was not asked.
+    networks: frozenset[str] | None = None
     exit_code: int = 0
     oom_killed: bool = False
     error: str = ""

@@ -42,6 +42,7 @@ def info_of(shown: Mapping[str, Any]) -> ContainerInfo:
         macs={
             name: str(settings["MacAddress"]) for name, settings in attached.items() if settings.get("MacAddress")
         },
+        networks=frozenset(attached),
         exit_code=int(state.get("ExitCode") or 0),
         oom_killed=bool(state.get("OOMKilled")),
         error=str(state.get("Error") or ""),
@@ -65,6 +66,7 @@ def info_of_listed(container: DockerContainer) -> ContainerInfo:
         task_id=task_of_container(name, container["Labels"] or {}),
         running=container["State"] in RUNNING_STATES,
         paused=container["State"] == "paused",
+        networks=frozenset((container["NetworkSettings"] or {}).get("Networks") or ()),
         health="unhealthy" if "(unhealthy)" in container["Status"] else "",
     )
 

@@ -23,6 +23,7 @@ from pyswarm.agent.tasks.disk_limit import EVICTION_GRACE_S, DiskLimit
 from pyswarm.agent.tasks.driver import TaskDriver
 from pyswarm.agent.tasks.expand import expanded
 from pyswarm.agent.tasks.image_volumes import ImageVolumes
+from pyswarm.agent.tasks.lost_networks import lost_networks
 from pyswarm.agent.tasks.port_readiness import AwaitedPorts, PortReadiness
 from pyswarm.agent.tasks.sidecars import NetworkState, network_state
 from pyswarm.agent.tasks.traits import traits_of
@@ -98,6 +99,12 @@ class TaskManager(TaskDriver):
     def running_container(self) -> ContainerInfo | None:
         """The task's container if it runs, also before it is healthy."""
         return self._shown if self._shown is not None and self._shown.running and not self.state.ended else None
+
+    def lost_networks(self, container: ContainerInfo | None) -> list[str]:
+        """Returns the networks that the container lacks, unless its task has to end anyway."""
+        if transitions.must_end(self._desired, dropped=self._dropped):
+            return []
+        return lost_networks(self.task, container, self._context.networks)
 
     def assign(self, task: Task) -> None:
         """Takes the managers' newest version of the task. Its service may have got a domain."""
@@ -404,7 +411,9 @@ class TaskManager(TaskDriver):
         ports = None if container is None else self._awaited_ports(container)
         if container is not None and ports and (missing := await self._readiness.missing(container.pid, ports)):
             status = transitions.awaiting_port(self.record.status, min(missing)[1], container)
-        if container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
+        if lost := self.lost_networks(container):
+            status = transitions.disconnected(status, lost, self._now())
+        elif container is not None and status.state is TaskState.RUNNING and self.state is TaskState.STARTING:
             # Before anybody hears that the task runs.
             await self._context.networks.let_in(self.task, container)
         if container is not None:

@@ -4,6 +4,7 @@ A task is one attempt to run one container. It passes through its states in orde
 (its desired state) only decides how far it may go and when it has to end.
 """
 
+from collections.abc import Sequence
 from datetime import datetime
 from enum import StrEnum
 
@@ -32,6 +33,7 @@ _UNHEALTHY = "dockerexec: unhealthy container"
 _OUT_OF_MEMORY = "the container was out of memory"
 _EVICTED = "evicted"
 _PAUSED = "the container is paused"
+_DISCONNECTED = "it was disconnected from network "
 _ADVANCES = {
     TaskState.ACCEPTED: TaskState.PREPARING,
     TaskState.READY: TaskState.STARTING,
@@ -227,8 +229,20 @@ def observed(status: TaskStatus, container: ContainerInfo | None, name: str, now
     return finished(status, container, now) if container.started else status
 
 
+def disconnected(status: TaskStatus, networks: Sequence[str], now: datetime) -> TaskStatus:
+    """The status of a task whose container has lost networks. It gets no more traffic and has to end, like a task
+    that fails its health check."""
+    if status.unhealthy or status.state.ended:
+        return status
+    error = _DISCONNECTED + ", ".join(networks)
+    return msgspec.structs.replace(status, timestamp=now, unhealthy=True, err=error)
+
+
 def finished(status: TaskStatus, container: ContainerInfo, now: datetime) -> TaskStatus:
     """The status after a container ended by itself, with its own exit code, or because it was unhealthy."""
+    if status.err.startswith(_DISCONNECTED):
+        ended = failed(status, status.err, now, detail=TaskStatus.INTERRUPTED + status.err)
+        return msgspec.structs.replace(ended, container_status=_container_status(container))
     unhealthy = status.unhealthy or container.health == UNHEALTHY
     if container.exit_code == 0 and not container.error and not unhealthy:
         return entered(status, TaskState.COMPLETE, now, container)

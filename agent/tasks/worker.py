@@ -251,6 +251,15 @@ class Worker:
         elif not event.task_id:
             for attachment in self._attachments():
                 attachment.heard(event)
+            if event.action == "disconnect":
+                self._inspect_task_of(event.container_id)
+
+    def _inspect_task_of(self, container_id: str) -> None:
+        """Has a task's container inspected. The events of networks name only the id of a container."""
+        for manager in self._managers.values():
+            container = manager.running_container if isinstance(manager, TaskManager) else None
+            if container is not None and container.id == container_id:
+                manager.request_inspection()
 
     # --- users' own containers ---
 
@@ -309,7 +318,9 @@ class Worker:
         found = await self._engine.containers(self._node_id)
         there = {container.task_id: container for container in found}
         for task_id, manager in self._managers.items():
-            if may_be_outdated(manager.record.status, there.get(task_id)):
+            listed = there.get(task_id)
+            is_disconnected = isinstance(manager, TaskManager) and bool(manager.lost_networks(listed))
+            if is_disconnected or may_be_outdated(manager.record.status, listed):
                 manager.request_inspection()
         if not self._reconciled and not self._reconciling.locked():
             self._tasks.spawn(self._reconcile(), "reconcile")

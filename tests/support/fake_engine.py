@@ -155,6 +155,16 @@ class FakeEngine:
         self.found[name] = msgspec.structs.replace(info, health=health, complaint=complaint)
         self._happened(info.task_id, f"health_status: {health}")
 
+    def lose_network(self, name: str, network: str, *, with_event: bool = True) -> None:
+        """Disconnects a running container, as a user may."""
+        info = self.found[name]
+        assert info.networks is not None
+        assert network in info.networks
+        self.found[name] = msgspec.structs.replace(info, networks=info.networks - {network})
+        if with_event:
+            for stream in self._streams:
+                stream.put_nowait(EngineEvent("", "disconnect", info.id))
+
     def add(self, name: str, task_id: str, node_id: str, **state: object) -> None:
         """Adds a container that was made earlier."""
         self.found[name] = ContainerInfo(id=new_id(), name=name, task_id=task_id, **state)  # type: ignore[arg-type]
@@ -270,9 +280,16 @@ class FakeEngine:
             egress_addr=self.egress_addr,
             ports=self.lend,
             macs=self.macs,
+            networks=self._networks_of(name),
             health=self.health.get(name.rpartition(".")[0], ""),
         )
         self._happened(info.task_id, "start")
+
+    def _networks_of(self, name: str) -> frozenset[str]:
+        names = {attachment.network.name for attachment in self.attachments.get(name, ())}
+        if names and self.egress[name]:
+            names.add("docker_gwbridge")
+        return frozenset(names or {"bridge"})
 
     async def inspect(self, name: str) -> ContainerInfo:
         await self._asked("inspect", name)
