@@ -51,6 +51,7 @@ from pyswarm.manager.control.validate.domains import (
 from pyswarm.manager.control.validate.labels import service_label_warnings
 from pyswarm.manager.control.validate.mode import check_same_mode, with_numbers
 from pyswarm.manager.control.validate.ports_allow import port_warnings
+from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.validate.thread import run_check
 from pyswarm.manager.control.volumes.existing import record_existing
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
@@ -254,6 +255,7 @@ class ServiceChanges:
             require_version(service, version)
             spec = change(callers_view(tx.view, service), service)
             require_free_names(tx.view, spec, service.spec)
+            require_no_sidecar_gains_network(tx.view, spec, service.spec)
             ensure_ingress(tx, spec, ingress_id)
             tasks = tx.view.tasks.by_service(service.id)
             on_trial = is_on_trial(service, tasks, tx.view.nodes.get, now) or continues_watch(
@@ -386,6 +388,7 @@ def add_service(tx: Transaction, spec: ServiceSpec, new: NewService) -> Service:
     ensure_ingress(tx, spec, new.ingress_id)
     stored = _stored_spec(visible, with_newest(visible, spec))
     require_free_names(tx.view, stored)
+    require_no_sidecar_gains_network(tx.view, stored, None)
     service = Service(
         id=new.service_id,
         spec=stored,

@@ -46,6 +46,7 @@ from pyswarm.manager.control.services import (
 from pyswarm.manager.control.validate import specs
 from pyswarm.manager.control.validate.domains import require_certificate, require_passwords
 from pyswarm.manager.control.validate.secrets_configs import check_file_spec
+from pyswarm.manager.control.validate.sidecars import require_no_sidecar_gains_network
 from pyswarm.manager.control.validate.thread import first_failure
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
 from pyswarm.manager.resources.allocator.ingress import ensure_ingress
@@ -180,6 +181,7 @@ def _put_service(tx: Transaction, spec: ServiceSpec, made: dict[FileKey, str], i
     else:
         stored = changed_spec(spec, visible, present)
         require_free_names(tx.view, stored, present.spec)
+        require_no_sidecar_gains_network(tx.view, stored, present.spec)
         ensure_ingress(tx, spec, new_id())
         service = with_managed_mounts(replace(present, spec=stored), present, is_upgraded=is_upgraded)
         check_mounts(callers_view(tx.view), service, present)

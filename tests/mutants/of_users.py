@@ -83,9 +83,18 @@ MUTANTS: tuple[Mutant, ...] = (
         "sidecar-into-other-stack",
         "an operator's sidecar gets no network of another stack from its owner",
         "_check_tasks",
-        "for joined in _possible_specs(other, view):",
+        "for joined in possible_specs(other, view):",
         "for joined in ():",
         "component/manager/access/users/test_isolation.py"
         "::test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_stack",
+    ),
+    safeguard(
+        "sidecar-gains-other-stack",
+        "an operator's sidecar gets no network of another stack that is added to its owner later",
+        "require_no_sidecar_gains_network",
+        "if sidecars := _possible_sidecars(view, spec):",
+        "if sidecars := []:",
+        "component/manager/access/users/test_isolation.py"
+        "::test_an_operators_sidecar_gets_no_network_that_an_admin_gives_its_owner",
     ),
 )

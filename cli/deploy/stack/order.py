@@ -17,7 +17,7 @@ Spec = dict[str, Any]
 
 def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
     """The services, each after its dependencies and, if that allows it, after those whose ports or domains it
-    takes over. ``present`` are the stack's services by name."""
+    takes over, and a sidecar after its owner. ``present`` are the stack's services by name."""
     by_name = {spec["Name"]: spec for spec in specs}
     dependencies = {
         name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
@@ -34,6 +34,10 @@ def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
         name: dependencies[name] + sorted(other for claim in taken[name] for other in released_by.get(claim, ()))
         for name in by_name
     }
+    for name, spec in by_name.items():
+        # In an isolated stack, a service cannot join another stack's network once it has sidecars.
+        if owner := spec.get("TaskTemplate", {}).get("Pyswarm", {}).get("NetworkService"):
+            first[name].append(owner)
     try:
         names = list(TopologicalSorter(first).static_order())
     except CycleError:

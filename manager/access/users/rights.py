@@ -239,7 +239,7 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
     for other in sharing_network(spec, view.services.values()):
         for name in sorted(permissions_of(other.spec.task_template) - _HARMLESS):
             _require_permission(user, name, f"the network of {other.spec.name}, which has {WORDS[name]},")
-        for joined in _possible_specs(other, view):
+        for joined in possible_specs(other, view):
             for what in _networks_of_others(user, joined, view):
                 raise PermissionDenied(
                     f"user {user.name} may not use the network of {other.spec.name}: that has {what}, "
@@ -255,7 +255,7 @@ def _check_tasks(user: User, spec: ServiceSpec, before: ServiceSpec | None, view
     require_own_volumes(user, spec, before, view)
 
 
-def _possible_specs(service: Service, view: View) -> Iterator[TaskSpec]:
+def possible_specs(service: Service, view: View) -> Iterator[TaskSpec]:
     """What the service's tasks have, or may get without a further request: an update may stall, or roll back."""
     yield service.spec.task_template
     yield from (task.spec for task in view.tasks.by_service(service.id) if not task.status.state.ended)

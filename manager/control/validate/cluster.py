@@ -8,7 +8,7 @@ from pyswarm.common.types import Node, Resources, ServiceSpec, TaskSpec
 from pyswarm.manager.access.users.isolation import find_dependency
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.control.validate.placement import idle_preferences, in_words
-from pyswarm.manager.control.validate.sidecars import check_sidecar, sidecar_warnings
+from pyswarm.manager.control.validate.sidecars import check_sidecar
 from pyswarm.manager.tasks.scheduler import constraints
 
 #: The spec of a service by its name; None if there is none.
@@ -86,7 +86,7 @@ def warnings(view: View, spec: ServiceSpec) -> list[str]:
                 f"service {dependency.service} is of a stack that this stack's operators do not see, so it does "
                 "not count as a dependency: tasks will wait"
             )
-    return [*found, *sidecar_warnings(view, spec)]
+    return found
 
 
 def _reservation_warnings(template: TaskSpec, nodes: list[Node]) -> Iterator[str]:

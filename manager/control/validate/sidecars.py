@@ -1,14 +1,16 @@
 """Checks a service that uses the network of another one. Pure."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
+from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import DOMAIN_LABEL, STACK_LABEL
-from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.text import abridged, excerpt
+from pyswarm.common.errors import FailedPrecondition, InvalidArgument
+from pyswarm.common.text import excerpt
 from pyswarm.common.types import ServiceSpec
 from pyswarm.manager.access.users.isolation import is_named_for_stack, isolated_stacks
+from pyswarm.manager.access.users.rights import possible_specs
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.sidecars import owner_name, sharing_network, why_no_owner
+from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_stack, why_no_owner
 
 
 def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None]) -> None:
@@ -24,17 +26,40 @@ def check_sidecar(spec: ServiceSpec, spec_of: Callable[[str], ServiceSpec | None
         raise InvalidArgument(f"{spec.name} cannot use the network of {excerpt(name)}: {why}")
 
 
-def sidecar_warnings(view: View, spec: ServiceSpec) -> Iterator[str]:
-    """Where a network of another stack also goes to sidecars that a limited operator may have made before."""
+def require_no_sidecar_gains_network(view: View, spec: ServiceSpec, before: ServiceSpec | None) -> None:
+    """Raises FailedPrecondition if ``spec`` gives a network of another stack to sidecars of an isolated stack.
+
+    A limited operator may have chosen what those sidecars run, and whoever adds the network names only their
+    owner. A sidecar that is created afterwards is checked against its own creator's rights.
+    """
     stack = spec.labels.get(STACK_LABEL, "")
-    sidecars = sharing_network(spec, view.services.values()) if stack in isolated_stacks(view) else []
-    for attachment in spec.task_template.networks if sidecars else ():
+    if stack not in isolated_stacks(view):
+        return
+    present = set()
+    if before is not None and before.labels.get(STACK_LABEL) == stack:
+        present = {attachment.target for attachment in before.task_template.networks}
+    for attachment in spec.task_template.networks:
         network = view.networks.get(attachment.target)
-        if network is not None and network.spec.labels.get(STACK_LABEL, "") not in ("", stack):
-            yield (
-                f"the sidecars of {spec.name} reach network {network.spec.name} too, and an operator of {stack} "
-                f"may have chosen what they run: {abridged(sorted(each.spec.name for each in sidecars))}"
+        if network is None or network.id in present or network.spec.labels.get(STACK_LABEL, "") in ("", stack):
+            continue
+        if sidecars := _possible_sidecars(view, spec):
+            raise FailedPrecondition(
+                f"{spec.name} cannot join network {network.spec.name} of another stack, as its sidecars would "
+                f"reach that network too, and an operator of {stack} may have chosen what they run: remove them "
+                f"with {quoted_command('pyswarm service rm', *sidecars)}, and create those that you trust again "
+                "after this change"
             )
+
+
+def _possible_sidecars(view: View, owner: ServiceSpec) -> list[str]:
+    """Returns the names of the services that use the owner's network, or would after an automatic rollback."""
+    names = []
+    for service in view.services.values():
+        if not same_stack(owner.labels, service):
+            continue
+        if any(template.pyswarm.network_service == owner.name for template in possible_specs(service, view)):
+            names.append(service.spec.name)
+    return sorted(names)
 
 
 def _conflict(spec: ServiceSpec) -> str:

@@ -1,5 +1,6 @@
 """Where stacks meet: names that are taken, and what an admin shares between them on purpose."""
 
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -233,9 +234,8 @@ def sidecar(name: str, owner: str) -> dict[str, Any]:
 
 async def test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_stack(world: StackWorld) -> None:
     await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("blog")})
-    assert (await world.operator("POST", "/services/create", sidecar("shop_early", "shop_web"))).status == 201
-    created = await world.admin("POST", "/services/create", service("shop_web", "shop", "far"))
-    assert any("reach network far too" in text and "shop_early" in text for text in created.json["Warnings"])
+    assert (await world.admin("POST", "/services/create", service("shop_web", "shop", "far"))).status == 201
+    assert (await world.admin("POST", "/services/create", sidecar("shop_early", "shop_web"))).status == 201
     refused = (
         403,
         "user ann may not use the network of shop_web: that has network far, "
@@ -256,3 +256,67 @@ async def test_a_sidecar_does_not_lead_an_operator_into_the_network_of_another_s
     done = replace(world.store.view.services.find("shop_web"), update_status=UpdateStatus(state="completed"))
     await world.store.update(lambda tx: tx.update(done))
     assert (await update(changed)).status == 200
+
+
+async def admin_update(world: StackWorld, spec: dict[str, Any], query: str = "") -> Response:
+    version = world.store.view.services.find(spec["Name"]).version.index
+    return await world.admin("POST", f"/services/{spec['Name']}/update?version={version}{query}", spec)
+
+
+async def test_an_operators_sidecar_gets_no_network_that_an_admin_gives_its_owner(world: StackWorld) -> None:
+    await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("blog")})
+    assert (await world.operator("POST", "/services/create", sidecar("shop_side", "shop_web"))).status == 201
+    near, far = service("shop_web", "shop", "shared"), service("shop_web", "shop", "shared", "far")
+    refused = await world.admin("POST", "/services/create", far)
+    assert "shop_web cannot join network far of another stack" in refused.json["message"]
+    assert "'pyswarm service rm shop_side'" in refused.json["message"]
+    assert (await world.admin("POST", "/services/create", near)).status == 201
+    assert refusal(await admin_update(world, far)) == refusal(refused)
+
+    # The remedy works, and a sidecar that the admin has chosen does not hinder later updates.
+    assert (await world.admin("DELETE", "/services/shop_side")).status == 200
+    assert (await admin_update(world, far)).status == 200
+    assert (await world.admin("POST", "/services/create", sidecar("shop_side", "shop_web"))).status == 201
+    assert (await admin_update(world, service("shop_web", "shop", "shared", "far", Args=["new"]))).status == 200
+
+    assert (await admin_update(world, near)).status == 200
+    assert refusal(await admin_update(world, near, "&rollback=previous")) == refusal(refused)
+
+
+async def test_a_service_that_may_roll_back_to_a_sidecar_counts_as_one(world: StackWorld) -> None:
+    await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("blog")})
+    await world.operator("POST", "/services/create", sidecar("shop_side", "shop_web"))
+    template = {**service("shop_side", "shop")["TaskTemplate"], "Pyswarm": {}}
+    assert (await update(world, "shop_side", TaskTemplate=template)).status == 200
+    refused = await world.admin("POST", "/services/create", service("shop_web", "shop", "far"))
+    assert "'pyswarm service rm shop_side'" in refused.json["message"]
+
+
+async def test_the_sidecars_of_a_stack_without_limited_operators_get_any_network(world: StackWorld) -> None:
+    await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("shop")})
+    unlimited = {**sidecar("blog_side", "blog_web"), "Labels": labels("blog")}
+    assert (await world.admin("POST", "/services/create", unlimited)).status == 201
+    assert (await world.admin("POST", "/services/create", service("blog_web", "blog", "far"))).status == 201
+
+
+async def test_an_admin_deploys_a_project_whose_sidecar_needs_the_network_of_another_stack(
+    world: StackWorld, tmp_path: Path
+) -> None:
+    await world.admin("POST", "/networks/create", {"Name": "far", "Driver": "overlay", "Labels": labels("blog")})
+    project = tmp_path / "compose.yaml"
+
+    async def up(network: str) -> tuple[int, str, str]:
+        services = {
+            "agent": {"image": "busybox", "network_mode": "container:gateway"},
+            "web": {"image": "busybox", "container_name": "gateway", "networks": [network]},
+        }
+        project.write_text(json.dumps({"services": services, "networks": {network: {"external": True}}}))
+        return await world.api.pyswarm("compose", "-p", "shop", "-f", str(project), "up", "--detach")
+
+    code, _, errors = await up("shared")
+    assert code == 0, errors
+    code, _, errors = await up("far")
+    assert (code, "'pyswarm service rm shop_agent'" in errors) == (1, True)
+    await world.api.pyswarm("service", "rm", "shop_agent")
+    code, _, errors = await up("far")
+    assert code == 0, errors
