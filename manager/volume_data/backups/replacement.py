@@ -10,7 +10,6 @@ images give every file there to their own user. So its tasks stop first.
 """
 
 import posixpath
-from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, Final, NamedTuple
@@ -24,7 +23,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.text import one_line
-from pyswarm.common.types import Node, NodeAvailability, TaskState, Volume, VolumeSpec
+from pyswarm.common.types import Node, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
@@ -47,7 +46,7 @@ from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.replicas import replica_order
 from pyswarm.manager.volume_data.operations.restorability import PathReports, Refusal, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
-from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import candidate_nodes, name_of_node, require_open
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import Action
@@ -103,12 +102,15 @@ def plan(
     named: Node | None = None,
     *,
     reserved_bytes: int = 0,
+    shared: Node | None = None,
 ) -> Plan:
-    """Returns how the volume gets the data of ``source``. ``named`` is the node that the user has chosen, and
-    ``reserved_bytes`` what other paths of the same restore need of its disk. Raises FailedPrecondition."""
+    """Returns how the volume gets the data of ``source``. Raises FailedPrecondition.
+
+    ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the volume's group.
+    ``reserved_bytes`` is what other paths of the same restore need of the volume's disk."""
     name, is_in_place = volume.spec.name, not is_gone(view, volume.node_id)
     size_bytes = room_for(source) + reserved_bytes
-    node = _node_for(view, volume, named, reports, size_bytes)
+    node = _node_for(view, volume, named, shared, reports, size_bytes)
     if not isinstance(source, StreamEnd) and (FILE_LABEL in source.spec.labels) != (
         FILE_LABEL in volume.spec.labels
     ):
@@ -192,16 +194,20 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
     return op.spec.kind in (records.RESTORE, "failover")
 
 
-def _node_for(view: View, volume: Volume, named: Node | None, reports: PathReports, size_bytes: int) -> Node:
-    """Returns the volume's own node. If that is gone: the ``named`` one, or else the best one on which its tasks
-    can run."""
+def _node_for(
+    view: View, volume: Volume, named: Node | None, shared: Node | None, reports: PathReports, size_bytes: int
+) -> Node:
+    """Returns the volume's own node. If that is gone: the ``named`` or ``shared`` node, or else the best node on
+    which its tasks can run."""
     name, hostname = volume.spec.name, hostname_of(view, volume)
 
     def refusal_of(node: Node) -> Refusal | None:
         steps.require_upgraded(node, features.REPLACED_VOLUMES)
         if not is_path(name):
             return None
-        return why_not_restorable(view, node, name, reports, size_bytes=size_bytes, replaces=True)
+        # The same path on another host is other data. A host that has joined again is not another host.
+        replaces = named is not None or node.id == volume.node_id or node.description.hostname == hostname
+        return why_not_restorable(view, node, name, reports, size_bytes=size_bytes, replaces=replaces)
 
     if not is_gone(view, volume.node_id):
         if named is not None and named.id != volume.node_id:
@@ -213,21 +219,9 @@ def _node_for(view: View, volume: Volume, named: Node | None, reports: PathRepor
             raise refusal.error()
         return own
     group = group_of(view, volume)
-    with_others = {each.node_id for each in group.volumes if not is_gone(view, each.node_id)}
-    standbys = (each.replication.any_standby_id for each in group.volumes if each.id != volume.id)
-    # A standby can only be promoted where it is.
-    with_others = with_others or {node_id for node_id in standbys if not is_gone(view, node_id)}
-    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
-    candidates = [n for n in active if not n.status.is_away and (n.id in with_others or not with_others)]
-    load = Counter(each.node_id for each in view.volumes.values())
-    capacity = Capacity(view, candidates)
-
-    def rank(node: Node) -> tuple[bool, bool, int, str]:
-        its_name = node.description.hostname
-        return bool(capacity.obstacle(group, node.id)), its_name != hostname, load[node.id], its_name
-
+    chosen = named or shared
     reasons: list[str] = []
-    for node in sorted(candidates, key=rank) if named is None else [named]:
+    for node in candidate_nodes(view, volume) if chosen is None else [chosen]:
         try:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
                 raise FailedPrecondition(_standby_in_the_way(view, volume))

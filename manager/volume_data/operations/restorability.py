@@ -5,7 +5,8 @@
 
 1. A node that has not answered is unknown, and never counts as able.
 2. The policy has to allow bind mounts on the node, and the path must not contain another recorded one.
-3. Where the path is recorded, it is restored in place. Its links have to lead where the swarm has recorded.
+3. Where the path is recorded, it is restored in place. Its links have to lead where the swarm has recorded, and no
+   link may make it contain the data of another path.
 4. On any other node it must have no links, and no data except for an outdated copy.
 5. The disk needs room for the backup beside the present data.
 
@@ -33,6 +34,7 @@ from pyswarm.manager.resources.volume_records.links import has_changed_link
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_on
 from pyswarm.manager.resources.volume_records.paths import paths_on
+from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.manager.volume_data.operations import steps
@@ -76,7 +78,7 @@ def why_not_restorable(
             f"{silent} has not answered, so it is unknown whether {ref} can be written", "try again", True
         )
     if record is not None:
-        refusal = _why_not_in_place(record, info, hostname)
+        refusal = _why_not_in_place(record, info, hostname) or _why_others_are_replaced(view, record, reports)
     else:
         may_have_data = bool(outdated_on(view, node.id, path)) or (replaces and info.mount_point != path)
         refusal = _why_not_elsewhere(ref, info, may_have_data=may_have_data)
@@ -119,6 +121,25 @@ def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal 
             remedy = f"upgrade all managers, and have an admin accept its target with {adopt}"
             return Refusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
         return Refusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
+    return None
+
+
+def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -> Refusal | None:
+    """Returns a refusal if a link makes the path contain another path in which services keep data. The node
+    cannot tell, as the containers of these services have mounted another name."""
+
+    def location_of(volume: Volume) -> str:
+        report = reports.get(volume.id)
+        return (volume.real_path if report is None else report.real_path) or volume.spec.name
+
+    hostname = hostname_of(view, record)
+    for path, other in sorted(paths_on(view, record.node_id).items()):
+        if other.id != record.id and other.claims and is_within(location_of(other), location_of(record)):
+            forget = quoted_command("pyswarm volume rm", on_host(hostname, path))
+            return Refusal(
+                f"{on_host(hostname, record.spec.name)} contains {path} by way of a symbolic link",
+                f"restore to another path, or run {forget} if no service needs that path",
+            )
     return None
 
 

@@ -1,5 +1,6 @@
 """Which nodes can take a group's volumes together with its tasks. Pure."""
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from contextlib import contextmanager
 
@@ -8,11 +9,11 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import HOST_LABEL
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition
-from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task
+from pyswarm.common.types import Node, NodeAvailability, NodeState, Service, Task, Volume
 from pyswarm.common.types.node import NodeStatus
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
+from pyswarm.manager.resources.volume_records.groups import Group, Groups, group_of, why_left_behind
 from pyswarm.manager.resources.volume_records.paths import inclusion
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -81,6 +82,25 @@ class Capacity:
             while len(self._taken) > counted:
                 self._snapshot.unplace(*self._taken.pop())
             cluster.observe_node(node_id, node)
+
+
+def candidate_nodes(view: View, lost: Volume) -> list[Node]:
+    """Returns the nodes that are considered for a volume whose node is gone, the best node first."""
+    group, former_hostname = group_of(view, lost), hostname_of(view, lost)
+    with_others = {member.node_id for member in group.volumes if not is_gone(view, member.node_id)}
+    standbys = (member.replication.any_standby_id for member in group.volumes if member.id != lost.id)
+    # A standby can only be promoted where it is.
+    with_others = with_others or {node_id for node_id in standbys if not is_gone(view, node_id)}
+    active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
+    candidates = [n for n in active if not n.status.is_away and (n.id in with_others or not with_others)]
+    load = Counter(volume.node_id for volume in view.volumes.values())
+    capacity = Capacity(view, candidates)
+
+    def rank(node: Node) -> tuple[bool, bool, int, str]:
+        hostname = node.description.hostname
+        return bool(capacity.obstacle(group, node.id)), hostname != former_hostname, load[node.id], hostname
+
+    return sorted(candidates, key=rank)
 
 
 def require_open(group: Group, node: Node) -> None:

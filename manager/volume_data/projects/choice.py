@@ -1,10 +1,10 @@
 """Chooses what each volume of a project gets in a restore. Pure."""
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from pyswarm.common.errors import NotFound
+from pyswarm.common.errors import FailedPrecondition, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Volume
 from pyswarm.common.types.backup import Backup
@@ -13,8 +13,10 @@ from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreR
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import Copy
+from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records, replacement
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
+from pyswarm.manager.volume_data.operations.targets import candidate_nodes
 from pyswarm.manager.volume_data.projects import data
 from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 
@@ -71,16 +73,41 @@ def plan_replacements(
     view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
 ) -> list[replacement.Plan]:
     """Returns how each volume gets its data. Raises the error of the first one that cannot, as the others would
-    not fit without it."""
+    not fit without it. The volumes of a group whose node is gone all get the same new node."""
     plans = []
+    reserved_for: dict[str, int] = {}
     #: By node and mount point.
     reserved_bytes = Counter[tuple[str, str]]()
     for volume, source in sources:
         disk = volume.node_id, volume.mount_point
+        reserved_for[volume.id] = reserved_bytes[disk]
         plans.append(replacement.plan(view, volume, source, reports, reserved_bytes=reserved_bytes[disk]))
         if volume.mount_point:
             reserved_bytes[disk] += room_for(source)
-    return plans
+    moving = {plan.volume.id: plan for plan in plans if plan.node.id != plan.volume.node_id}
+    for volume in [plan.volume for plan in moving.values()]:
+        members = [moving[member.id] for member in group_of(view, volume).volumes if member.id in moving]
+        if len({plan.node.id for plan in members}) > 1:
+            moving.update((plan.volume.id, plan) for plan in _on_one_node(view, members, reports, reserved_for))
+    return [moving.get(plan.volume.id, plan) for plan in plans]
+
+
+def _on_one_node(
+    view: View, plans: Sequence[replacement.Plan], reports: PathReports, reserved_for: Mapping[str, int]
+) -> list[replacement.Plan]:
+    """Returns the plans for the best node that can take all of their volumes, or raises the best node's error."""
+    errors = []
+    for node in candidate_nodes(view, plans[0].volume):
+        try:
+            return [
+                replacement.plan(
+                    view, volume, source, reports, reserved_bytes=reserved_for[volume.id], shared=node
+                )
+                for volume, source, *_ in plans
+            ]
+        except FailedPrecondition as exc:
+            errors.append(exc)
+    raise errors[0]
 
 
 def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[Copy]:
