@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from pyswarm.common.command_lines import command_line, option, quoted_command
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.text import abridged
-from pyswarm.common.types import Service, Volume
+from pyswarm.common.types import Service
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
+from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.service import ServiceStop
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
@@ -83,10 +83,10 @@ def _begin(
     """Stores the operation and its parts. A volume that one of the ``failed`` operations has swapped gets none."""
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for planned in plans:
-        volume, source = planned.volume, planned.source
-        if (earlier := next((e for e in failed if _has_got(volume, source, e, replaced)), None)) is not None:
+        earlier = next((attempt for attempt in failed if _has_got(tx.view, planned, attempt, replaced)), None)
+        if earlier is not None:
             # A second swap would put its replaced data back, or give the restored data that name.
-            text = f"{data.shown(tx.view, volume)} was swapped by an earlier attempt"
+            text = f"{data.shown(tx.view, planned.volume)} was swapped by an earlier attempt"
             compose = command_line("pyswarm compose", option("-p", op.spec.name))
             restore = quoted_command(compose, "restore", option("--replaced", earlier.result))
             way_back = "" if replaced else f": {restore} brings its data back"
@@ -113,13 +113,18 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
 
 
-def _has_got(volume: Volume, source: Backup | StreamEnd | Volume, op: Operation, replaced: str) -> bool:
-    last = volume.replacement
+def _has_got(view: View, planned: replacement.Plan, op: Operation, replaced: str) -> bool:
+    """Returns whether the failed restore ``op`` has already given the volume the data that is planned for it."""
+    source, last = planned.source, planned.volume.replacement
     if last is None or not op.created_at <= last.at <= op.updated_at:
         return False
     if not isinstance(source, Backup):
         return not last.backup_id and op.result == replaced
-    return source.original_id == last.backup_id or source.started_at >= last.at
+    # A later backup has the same data only if it is of the volume, or of the unsent data that the volume has got.
+    origins = {planned.volume.uid}
+    origins.update(b.repository.volume_id for b in view.backups.values() if b.original_id == last.backup_id)
+    is_later_backup = source.started_at >= last.at and source.repository.volume_id in origins
+    return source.original_id == last.backup_id or is_later_backup
 
 
 def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
