@@ -50,6 +50,10 @@ class Part(Object, frozen=True):
     reason: str = ""
     #: The unsent data that it gets, with its host.
     unsent: str = ""
+    #: The recorded paths that lie in that unsent data, and must not be deleted with it.
+    spared: tuple[str, ...] = ()
+    #: The host on which it is restored, if its own host is gone.
+    new_host: str = ""
 
 
 class ProjectData(Object, frozen=True):

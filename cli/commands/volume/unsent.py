@@ -1,6 +1,7 @@
 """``pyswarm volume restore-unsent``."""
 
 from collections.abc import Sequence
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -56,7 +57,7 @@ def restore_unsent(client: Client, refs: tuple[str, ...], force: bool) -> None:
         show_replaced(project, time)
     else:
         note(f"The replaced data is kept beside each volume, under a name that ends with {time}.")
-    _show_removal(copies, backup_ids)
+    _show_removal(plan["Parts"], backup_ids)
     if project:
         wait_until_restarted(client, project)
 
@@ -69,15 +70,16 @@ def _back_up(client: Client, ref: str) -> str:
     return str(follow(client, started)["Result"])
 
 
-def _show_removal(refs: Sequence[str], backup_ids: Sequence[str]) -> None:
+def _show_removal(parts: Sequence[Any], backup_ids: Sequence[str]) -> None:
     note("The unsent data stays on its host and in a backup. Once you no longer need it:")
     volumes = []
-    for ref in refs:
-        node, name = split_ref(ref)
+    for part in parts:
+        node, name = split_ref(part["Unsent"])
         if is_path(name):
-            note(escaped(f"  Delete the files in {name} on {node}"))
+            exception = f", except for {', '.join(part['Spared'])}" if part.get("Spared") else ""
+            note(escaped(f"  Delete the files in {name} on {node}{exception}"))
         else:
-            volumes.append(ref)
+            volumes.append(part["Unsent"])
     if volumes:
         note(escaped(f"  {command_line('pyswarm volume rm', *volumes)}"))
     note(f"  {command_line('pyswarm backup rm', *map(truncated_id, backup_ids))}")

@@ -64,6 +64,9 @@ def show(plan: RestorePlan) -> None:
     else:
         rows = ([escaped(p["Volume"]), truncated_id(p["BackupID"]), ago(p["At"], now)] for p in plan.parts)
         emit(table([["VOLUME", "BACKUP", "DATA FROM"], *rows]))
+    for part in plan.parts:
+        if part.get("NewHost"):
+            emit(escaped(f"{part['Volume']} is restored on {part['NewHost']}, as its host is gone."))
     warn(None, [escaped(f"{part['Volume']} stays as it is: {_why(part)}") for part in plan.left_out])
     if not plan.replaced:
         since = min(parse_time(part["At"]) for part in plan.parts).astimezone()
@@ -93,9 +96,10 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
         backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
         body = {"Backups": backup_ids, "Replaced": plan.replaced, "StayStopped": stay_stopped}
         (operation_id,) = ask(client, plan.project, "restore", body)["Operations"]
-    show_replaced(
-        plan.project, follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
-    )
+    time = follow(client, asked_again(lambda: operation(client, operation_id), note))["Result"]
+    # The replaced data of a host that is gone stays there, where no restore finds it.
+    if plan.running_id or not all(part.get("NewHost") for part in plan.parts):
+        show_replaced(plan.project, time)
 
 
 def show_replaced(project: str, time: str) -> None:

@@ -24,6 +24,7 @@ from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports
+from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -75,11 +76,14 @@ class ProjectDataControl:
             return object_reply(ProjectData(operations=(running.id,)))
         wanted = decoded(request.options, ProjectRestoreRequest)
         chosen = _choose(view, caller, request.name, wanted)
-        mount_points = []
-        for planned in choice.plan_replacements(view, chosen.sources, reports):
+        plans = choice.plan_replacements(view, chosen.sources, reports)
+        parts, mount_points = [], []
+        for part, planned in zip(chosen.plan.parts, plans, strict=True):
+            is_moving = planned.node.id != planned.volume.node_id
+            parts.append(replace(part, new_host=name_of_node(view, planned.node.id) if is_moving else ""))
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
-        return object_reply(replace(chosen.plan, mount_points=tuple(mount_points)))
+        return object_reply(replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points)))
 
     async def _ask_about_paths(self, project: str) -> PathReports:
         view = self._store.view

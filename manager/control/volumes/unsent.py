@@ -54,7 +54,11 @@ class UnsentData:
         return object_reply(
             ProjectData(
                 parts=tuple(
-                    Part(volume=data.shown(view, copy.volume), unsent=volume_ref(view, copy.source))
+                    Part(
+                        volume=data.shown(view, copy.volume),
+                        unsent=volume_ref(view, copy.source),
+                        spared=unsent.spared_paths(view, copy),
+                    )
                     for copy in copies
                 ),
                 mount_points=tuple(data.shown(view, plan.volume) for plan in plans if plan.is_mount_point),

@@ -16,6 +16,7 @@ from pyswarm.manager.volume_data.projects.unsent import (
     UnsentSet,
     has_returned,
     latest_copies,
+    spared_paths,
     unsent_sets,
     why_not_returnable,
 )
@@ -52,7 +53,7 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
             f"{abridged(sorted(continued), MAX_NAMED)} may lack"
         ),
         cause="A failover has continued on another host from an older copy. Nothing merges the two.",
-        remedy=f"{way_back} Once you no longer need that data, {_removal(view, node, names)}.",
+        remedy=f"{way_back} Once you no longer need that data, {_removal(view, node, waiting)}.",
         commands=commands,
     )
 
@@ -74,10 +75,12 @@ def _way_back(
     return "The copies are from several failovers. You can download files from their backups.", backups
 
 
-def _removal(view: View, node: Node, names: Sequence[str]) -> str:
-    ways = []
+def _removal(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
+    names, ways = [copy.source.spec.name for copy in copies], []
     if refs := [on_host(view.nodes.ref_of(node.id), name) for name in names if not is_path(name)]:
         ways.append(f"run {quoted_command('pyswarm volume rm', *refs)}")
     if paths := [name for name in names if is_path(name)]:
-        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node_name(node)}")
+        spared = ", ".join(path for copy in copies for path in spared_paths(view, copy))
+        exception = f", except for {spared}" if spared else ""
+        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node_name(node)}{exception}")
     return " and ".join(ways)

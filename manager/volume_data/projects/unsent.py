@@ -110,6 +110,12 @@ def has_returned(view: View, copy: UnsentCopy) -> bool:
     return any(backup.repository.volume_id == copy.source.uid for backup in backups)
 
 
+def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
+    """Returns the recorded paths that lie in an unsent path. The advice to delete that path must exclude them."""
+    inner = recorded_inside(view, copy.source.node_id, copy.source.spec.name)
+    return tuple(record.spec.name for record in inner)
+
+
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
     """Returns why the data cannot return together, whichever copies are chosen, or an empty text."""
     node_id = unsent.copies[0].source.node_id

@@ -40,6 +40,13 @@ def test_all_data_of_a_task_goes_to_a_host_that_can_take_all_of_it(user: User, w
     assert (user.home(), user.started_on[-1]) == (second, (1,))
 
 
+def test_a_restore_for_a_lost_host_names_the_new_host_and_promises_no_way_back(user: User) -> None:
+    lost_with_backups(user)
+    said = user.run("compose restore --force")
+    assert f"{DATA} is restored on {user.home().name}" in said
+    assert "--replaced" not in said
+
+
 def test_a_restore_is_refused_if_each_host_can_take_only_a_part(user: User) -> None:
     first, second = lost_with_backups(user, f"{WAL}:/wal")
     first.links[DATA] = second.links[WAL] = TARGET

@@ -3,17 +3,21 @@
 import json
 import shlex
 from collections.abc import Iterator
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from support.simulated import jobs
 from support.simulated.host import Container, Data, Directory, Host
 from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.commands.backup import commands as backup_commands
 from pyswarm.common.compatibility.formats import format_of
+from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import User, Volume
+from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.volume import OutdatedCopy
 from pyswarm.manager.consensus.state import entry
 
@@ -163,6 +167,44 @@ def test_a_path_is_still_named_after_a_move_has_taken_its_place(db: Database, is
     assert db.started_on[-1] == {UNSENT}
     del lost.volumes[kept]
     assert db.status()["Problems"] == []
+
+
+def test_nobody_is_told_to_delete_a_path_that_is_in_use_inside_unsent_data(db: Database) -> None:
+    db.up((DATA,))
+    lost, inner = db.fail_over(), f"{DATA}/wiki"
+    pinned = {"placement": {"constraints": [f"node.hostname=={lost.name}"]}}
+    service = {"image": "db", "pull_policy": "never", "volumes": [f"{inner}:/data"], "deploy": pinned}
+    db.world.write_project({"web": service}, {})
+    db.run("compose -p wiki up -d")
+    (problem,) = db.unsent_problems()
+    assert f"except for {inner}" in problem["Remedy"]
+    assert f"except for {inner}" in db.run(f"{db.suggested()} --force")
+
+
+@pytest.mark.parametrize("failed_command", ["compose restore", "volume restore-unsent"])
+def test_all_unsent_data_returns_after_a_swap_that_failed_half_way(
+    db: Database, failed_command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db.up(VOLUMES)
+    db.fail_over()
+    db.run("compose backup")
+    command = f"{db.suggested()} --force"
+    swap = jobs.Job.replacement_swap
+
+    @wraps(swap)
+    def swap_only_data(job: jobs.Job, order: Swap) -> FormerData:
+        if order.name == "app_wal":
+            raise FailedPrecondition("the disk is full")
+        return swap(job, order)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(jobs.Job, "replacement_swap", swap_only_data)
+        db.run(command if failed_command in command else f"{failed_command} --force", is_ok=False)
+    db.started_on.clear()
+    said = db.run(command)
+    db.run("compose start")
+    assert db.started_on == [{UNSENT}]
+    assert ("swapped by an earlier attempt" in said) is (failed_command in command)
 
 
 def test_the_copy_that_a_move_leaves_has_no_unsent_writes(db: Database) -> None:
