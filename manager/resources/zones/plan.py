@@ -77,7 +77,10 @@ class _Planner:
 
     def plan_unused_name(self, name: str) -> None:
         """Removes the swarm's addresses, and gives an adopted name back those that still belong to hosts."""
-        foreign = set(self._records.values(name, "A")).difference(self._zone.addrs[name])
+        present = set(self._records.values(name, "A"))
+        if present.isdisjoint(self._zone.addrs[name]):
+            return  # the user has deleted the records, or has pointed the name elsewhere
+        foreign = present.difference(self._zone.addrs[name])
         originals = self._wanted.host_addrs.intersection(self._zone.originals.get(name, ()))
         self._set_values(name, "A", (), foreign | originals)
 

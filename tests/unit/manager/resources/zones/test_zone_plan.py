@@ -110,3 +110,22 @@ def test_an_alias_is_followed_to_its_end(aliases: dict[str, str], is_conflict: b
 def test_the_alias_of_a_subtree_covers_only_the_names_below_it() -> None:
     plan = plan_for([APP, f"a.{APP}"], plain(APP, "DNAME", "example.net"))
     assert (list(plan.addrs), plan.conflicts) == ([APP], {f"a.{APP}": "DNAME example.net"})
+
+
+@pytest.mark.parametrize(
+    ("records", "changes"),
+    [
+        ([plain(APP, "A", *HOSTS)], [Change(APP, "A", HOSTS, (H1,))]),
+        ([plain(APP, "A", H2, ELSEWHERE)], [Change(APP, "A", (H2, ELSEWHERE), (H1, ELSEWHERE))]),
+        ([plain(APP, "A", ELSEWHERE)], []),
+        ([plain(APP, "CNAME", TUNNEL)], []),
+        ([], []),
+    ],
+    ids=["unchanged", "extended", "moved", "made an alias", "deleted"],
+)
+def test_an_unused_name_gets_its_addresses_back_unless_the_user_has_taken_it_away(
+    records: list[RecordSet], changes: list[Change]
+) -> None:
+    zone = Zone(id=ZONE, name=ZONE, addrs={APP: HOSTS}, originals={APP: (H1,)})
+    plan = plan_changes(zone, Wanted(frozenset(), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records)
+    assert (plan.changes, plan.addrs) == (changes, {})
