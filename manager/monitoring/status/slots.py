@@ -11,6 +11,7 @@ from pyswarm.common.services.start_times import START_GRACE
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.domains.tasks import is_stopped
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
@@ -184,11 +185,22 @@ def _failures(view: View, service: Service, task: Task) -> list[Task]:
         is_replaced = len(earlier) + 1 < sum(each.job_iteration == task.job_iteration for each in in_slot)
         if is_replaced or not is_clean(service, task, view.nodes.get(task.node_id)):
             return []
+        if _has_left_site_down(view, service, task):
+            return [task]
         earlier.insert(0, task)
     failed = list(takewhile(lambda each: _has_failed(service, each) and _is_alike(each, task), earlier))
     # A task that ran for long did not fail for the same reason as the one before it.
     length = next((at + 1 for at, each in enumerate(failed) if _run_time(each) > MAX_RECOVERY), len(failed))
     return failed[:length]
+
+
+def _has_left_site_down(view: View, service: Service, task: Task) -> bool:
+    """Whether the task has exited with code 0 for good, and no other task answers the service's domains. Other
+    services may end like that, but the visitors of a domain get 503."""
+    if not service.endpoint.domains or service.spec.mode.is_job or is_stopped(view, service):
+        return False
+    has_exited = task.status.state is TaskState.COMPLETE and has_given_up(task)
+    return has_exited and not any(other.is_serving for other in view.tasks.by_service(service.id))
 
 
 def _is_alike(one: Task, other: Task) -> bool:

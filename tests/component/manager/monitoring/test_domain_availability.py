@@ -11,10 +11,11 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.docker.labels import DOMAIN_ERRORS_LABEL
 from pyswarm.common.domains.labels import PROXY_LABEL
 from pyswarm.common.errors import Unavailable
-from pyswarm.common.types import Domain, DomainTarget, Endpoint, Task, timestamp
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
+from pyswarm.common.types import Domain, DomainTarget, Endpoint, Task, TaskState, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
 from pyswarm.common.types.domain_status import Listener
-from pyswarm.common.types.service import ReplicatedMode, ServiceMode
+from pyswarm.common.types.service import ReplicatedMode, RestartPolicy, ServiceMode
 from pyswarm.common.types.status import Problem
 from pyswarm.common.types.task import ContainerStatus
 from pyswarm.common.types.usage import STEP_S, RequestCounts, Sample, Used
@@ -211,6 +212,34 @@ async def test_a_service_that_is_stopped_and_started_raises_no_alarm(site: Site)
     site.add_task("new", HTTP)
     assert await site.during(15, RequestCounts(30, 29, connected=1, unconnected=29)) == []
     assert await site.during(600, RequestCounts(1, connected=1)) == []
+
+
+@pytest.mark.parametrize("condition", ["none", "on-failure"])
+async def test_a_site_whose_last_task_has_exited_with_code_0_is_an_error(site: Site, condition: Any) -> None:
+    template = replace(site.service.spec.task_template, restart_policy=RestartPolicy(condition=condition))
+    site.service = replace(site.service, spec=replace(site.service.spec, task_template=template))
+    exited = replace(
+        site.tasks[0],
+        spec=template,
+        status=replace(site.tasks[0].status, state=TaskState.COMPLETE),
+        desired_state=TaskState.SHUTDOWN,
+        stop_reason=f"{NOT_RESTARTED}its restart condition is {condition}",
+    )
+    site.tasks = [exited]
+    assert await site.during(120, REFUSED) == ["Service web has exited"]
+    assert site.problems()[0].severity == "error"
+
+    site.add_task("other", HTTP)
+    site.tasks[1] = replace(site.tasks[1], slot=2)
+    assert await site.during(120, ANSWERED) == []
+
+    site.tasks = [exited]
+    site.scale(0)
+    assert await site.during(120) == []
+
+    site.scale(1)
+    site.service = replace(site.service, endpoint=Endpoint())
+    assert await site.during(120) == []
 
 
 async def test_stopping_a_service_ends_its_outage(site: Site) -> None:
