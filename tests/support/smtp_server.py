@@ -11,6 +11,8 @@ from typing import Any
 from aiosmtpd.controller import Controller
 
 Mail = dict[str, str]
+#: A mail with this word is refused as Rspamd refuses spam.
+SPAM_WORD = "casino"
 _POSTFIX_LIMIT_BYTES = 10_240_000
 
 
@@ -22,7 +24,10 @@ class _Handler:
         if "unknown@example.org" in envelope.rcpt_tos:
             return "550 unknown@example.org has no mailbox"
         mail: Any = message_from_bytes(envelope.content, policy=policy.default)
-        self._receive({"subject": str(mail["Subject"]), "text": mail.get_body(("plain",)).get_content()})
+        text = mail.get_body(("plain",)).get_content()
+        if SPAM_WORD in text:
+            return "554 5.7.1 Spam message rejected"
+        self._receive({"subject": str(mail["Subject"]), "text": text})
         return "250 OK"
 
 

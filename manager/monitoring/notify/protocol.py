@@ -8,17 +8,21 @@ import msgspec
 
 #: The child process stops by itself after this time, so that it can still say which recipients have the message.
 CHILD_TIMEOUT_S = 20
+_FILTERED = "the mail server has refused the message for its content"
 #: These statuses of HTTP and codes of SMTP object to a message's size or content. Other ones concern the server,
 #: the credentials or a quota, so the same message may succeed later.
 _CONTENT_REFUSALS = frozenset(
     {
         *(f"the server answered with HTTP status {status}" for status in (400, 413, 414, 422)),
         "the mail server answered with code 552",
+        _FILTERED,
     }
 )
 #: Errors and logs quote hosts, paths and tokens, so only these parts of them are passed on.
 _REASONS = (
     (r"(?:HTTP Error |error=)(\d{3})\b", r"the server answered with HTTP status \1"),
+    # Mail servers also use these codes for a wrong recipient, so only the words or the class 5.6 of RFC 3463 tell.
+    (r"(?i)\(55[04], b['\"](?:5\.6\.\d|.*\b(?:spam|content|unsolicited)\.?[ ,;'\"])", _FILTERED),
     (r"\(([45]\d\d), b['\"]", r"the mail server answered with code \1"),
     ("certificate verify failed", "the server's certificate is not trusted"),
     (r"STARTTLS extension not supported|\[SSL[:\]]", "TLS does not work with the server"),

@@ -2,6 +2,7 @@
 
 import json
 import re
+import smtplib
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -12,14 +13,14 @@ from aiohttp.test_utils import RawTestServer
 from support.etcd_lab import free_port
 from support.notification_services import problems, send_order
 from support.repository import ROOT
-from support.smtp_server import Mail, mail_url, smtp_server
+from support.smtp_server import SPAM_WORD, Mail, mail_url, smtp_server
 
 from pyswarm.common.types import EPOCH
 from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.notify.delivery import deliver
 from pyswarm.manager.monitoring.notify.message import message_of
-from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, Result
+from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, Result, failure_in
 
 DOWN = Notification(
     event="problem",
@@ -73,6 +74,30 @@ async def test_a_mail_that_is_too_large_for_the_server_is_shortened() -> None:
         assert await deliver(send_order(mail_url(port), problems(100))) == Outcome()
 
     assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Service app0 keeps failing (and 99 more)"]
+
+
+async def test_a_mail_that_a_spam_filter_refuses_is_sent_without_names() -> None:
+    port, mails = free_port("127.0.0.1"), list[Mail]()
+    suspect = msgspec.structs.replace(DOWN, title=f"Domain {SPAM_WORD}.example.org is unavailable")
+    with smtp_server(port, mails.append):
+        assert await deliver(send_order(mail_url(port), [suspect])) == Outcome()
+
+    assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: 1"]
+
+
+@pytest.mark.parametrize(
+    ("code", "reply", "result"),
+    [
+        (550, b"5.7.1 message content rejected", Result.GIVEN_UP),
+        (554, b"5.6.0 Invalid message", Result.GIVEN_UP),
+        (550, b"5.7.1 This message isn't accepted, as it is likely unsolicited mail", Result.GIVEN_UP),
+        (554, b"5.7.1 Service unavailable; Client host blocked using zen.spamhaus.org", Result.FAILED),
+        (554, b"5.7.1 <spam@example.org>: Relay access denied", Result.FAILED),
+        (451, b"4.7.1 The spam filter is not available", Result.FAILED),
+    ],
+)
+def test_only_a_mail_that_is_refused_for_its_content_is_given_up(code: int, reply: bytes, result: Result) -> None:
+    assert failure_in(f"Socket Exception: {smtplib.SMTPDataError(code, reply)}").result is result
 
 
 async def test_a_mail_that_one_recipient_has_got_is_not_repeated() -> None:
