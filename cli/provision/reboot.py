@@ -147,6 +147,8 @@ class _Reboot:
         silent_until_s = self._silent_until_s()
         try:
             self._silence(self._timeout_s)
+            if silent_until_s and self._silent_until_s() == silent_until_s:
+                silent_until_s = 0.0  # these managers keep the user's silence apart, so it need not be given back
             self._change(reboot_plan.mark)
             self._leave_dns()
             self._move_volumes()

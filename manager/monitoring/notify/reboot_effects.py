@@ -4,7 +4,8 @@ A reboot causes:
 
 - the problems of the rebooted node, of its tunnels, and of the volumes and standbys on it, but not a full disk;
 - missing second copies of backups, and services that wait for a drained node;
-- the problems of a service that lacks a task which last ran on the rebooted node;
+- the problems of a service that lacks a task which last ran on the rebooted node, unless the service
+  was stopped or the task had ended for good;
 - while such a service has no task at all, the problems of the services that share a stack or a network with it,
   because they may need it without saying so;
 - the failed requests to the domains of all these services, but no problem of a certificate or a DNS zone;
@@ -22,6 +23,8 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.types.status import Problem
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.status.nodes import INACTIVE_PROBLEM_ID
+from pyswarm.manager.monitoring.status.slots import has_given_up
+from pyswarm.manager.resources.domains.tasks import is_stopped
 
 
 class RebootEffects:
@@ -62,8 +65,10 @@ def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
     disturbed: list[Service] = []
     stopped_groups: set[str] = set()
     for service in view.services.values():
+        if service.spec.mode.is_job or is_stopped(view, service):
+            continue
         tasks = view.tasks.by_service(service.id)
-        if not service.spec.mode.is_job and _lacks_task_of(tasks, rebooted_ids):
+        if _lacks_task_of(tasks, rebooted_ids):
             disturbed.append(service)
             if not any(_is_running(task) for task in tasks):
                 stopped_groups |= _groups_of(service)
@@ -83,7 +88,10 @@ def _lacks_task_of(tasks: Collection[Task], node_ids: Set[str]) -> bool:
         # A global service wants no task on a drained node, and lacks nothing while it runs elsewhere.
         if has_running and not any(task.is_wanted for task in slot_tasks):
             continue
-        if max(placed, key=lambda task: task.created_at).node_id in node_ids:
+        newest = max(placed, key=lambda task: task.created_at)
+        # A task that has ended for good, such as a migration, would not run without the reboot either.
+        is_over = has_given_up(newest) and not any(task.is_wanted for task in slot_tasks)
+        if newest.node_id in node_ids and not is_over:
             return True
     return False
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import (
     Cluster,
     ManagerStatus,
@@ -23,6 +24,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.common.types.notify import Alert, Notifications, NotifyTarget, RebootSilence
+from pyswarm.common.types.service import ReplicatedMode, ServiceMode
 from pyswarm.common.types.status import Problem, Severity, SwarmStatus
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.consensus.state.view import LiveView
@@ -109,6 +111,19 @@ def test_which_problems_wait_for_the_reboot(
 ) -> None:
     timers = observed(alerts.Timers(0), problem(problem_id, name), view, 10)
     assert timers.present == ({} if is_held_back else {problem_id: 10})
+
+
+@pytest.mark.parametrize(("replicas", "stop_reason"), [(0, ""), (1, f"{NOT_RESTARTED}it has completed")])
+def test_a_service_that_did_not_run_anyway_does_not_silence_its_stack(
+    view: LiveView, replicas: int, stop_reason: str
+) -> None:
+    mode = ServiceMode(replicated=ReplicatedMode(replicas=replicas))
+    spec = ServiceSpec(name="blog_setup", labels={STACK_LABEL: "blog"}, mode=mode)
+    view.tables["service"].put(Service(id="blog_setup", spec=spec))
+    view.tables["task"].put(replace(task("blog_setup", 1, "n1", TaskState.COMPLETE), stop_reason=stop_reason))
+
+    crash = problem("service/blog_web", "blog_web")
+    assert observed(alerts.Timers(0), crash, view, 10).present == {crash.id: 10}
 
 
 def test_a_problem_that_outlasts_its_cause_waits_until_the_silence_ends(view: LiveView) -> None:
