@@ -204,3 +204,40 @@ def test_outages_are_announced_once_and_deployments_and_reboots_never() -> None:
         assert status(laptop)["Problems"] == []
         assert set(domain_states(laptop).values()) == {"ready"}
         assert min(responses["news.test", 500], responses["shop.test", 503], responses["slow.test", 503]) > 20
+
+
+@pytest.mark.timeout(1800)
+def test_a_host_that_dies_during_a_rolling_reboot_is_announced_and_stops_the_reboots() -> None:
+    require_root()
+    require_binary("mmdebstrap", "busybox", "ssh")
+    with laptop_and_servers((Debian12,) * 3) as (laptop, servers), webhook() as (url, received):
+        with step("swarm create"):
+            create_swarm(laptop, servers)
+            laptop.sh(f"pyswarm notify add ops {url}")
+            laptop.sh("pyswarm service create -q --name shop --init --domain shop.test site")
+            # Its tasks ignore SIGTERM, so a drain lasts longer than it takes to announce a lost host.
+            laptop.sh("pyswarm service create -q --name slow --replicas 3 --stop-grace-period 150s site")
+
+        with step("a manager dies while another is drained"), laptop.start("pyswarm node reboot --all") as reboot:
+            try:
+                assert reboot.stdout is not None
+                draining = next(line for line in reboot.stdout if "draining" in line)
+                rows = laptop.sh("pyswarm node ls --format '{{.Hostname}} {{.Availability}} {{.ManagerStatus}}'")
+                (victim,) = (server for server in servers if f"{server.name} Active Reachable" in rows)
+                victim.switch_off()
+                down = f"Manager {victim.name} is down"
+                wait_until(lambda: received, 140, "the lost host is announced")
+                assert reboot.poll() is None, "the reboot's silence has ended before the announcement"
+                said = draining + reboot.communicate(timeout=600)[0]
+            finally:
+                reboot.kill()
+        print(said, flush=True)
+        assert reboot.returncode == 1
+        assert f"was not rebooted: its restart would lose the quorum: bring back or remove {victim.name}" in said
+        assert not any(server.has_shut_down for server in servers if server is not victim)
+
+        with step("the host returns"):
+            victim.start()
+            wait_until(lambda: len(received) >= 2, 420, "the loss is resolved")
+        assert received == [("problem", down), ("resolved", down)]
+        assert status(laptop)["Problems"] == []
