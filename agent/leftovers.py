@@ -10,7 +10,12 @@ from pyswarm.agent.engine import ContainerInfo, EngineUnavailable
 from pyswarm.agent.secrets.files import remove_leftover_files
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.overlay.api import remove_leftover_devices, remove_leftover_proxy, remove_leftover_tunnel
+from pyswarm.overlay.api import (
+    remove_leftover_devices,
+    remove_leftover_proxy,
+    remove_leftover_relays,
+    remove_leftover_tunnel,
+)
 
 log = get_logger("agent")
 
@@ -73,6 +78,7 @@ async def stop_leftovers(engine: LeftoverEngine, run_dir: Path) -> None:
 
 async def _remove_data_plane(run_dir: Path) -> None:
     await remove_leftover_proxy(run_dir)
+    await remove_leftover_relays(run_dir)
     if devices := await remove_leftover_devices():
         log.info("removed network devices of an earlier membership", devices=devices)
     await remove_leftover_tunnel(run_dir)

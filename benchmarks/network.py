@@ -15,6 +15,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "deploy"), str(ROOT / "benchmarks")]
 
 from netbench.found import bench_found  # noqa: E402 - the folders above are not packages
+from netbench.ipv6 import bench_ipv6  # noqa: E402
 from netbench.paths import bench_paths  # noqa: E402
 from netbench.plain import bench_plain  # noqa: E402
 from netbench.programming import bench_programming, bench_published  # noqa: E402
@@ -42,7 +43,7 @@ ON_LABS: dict[str, Callable[[Systems, int], Figures]] = {
     "names": bench_found,
     "queries": bench_queries,
 }
-PARTS = (*ON_RIG, "transports", *ON_LABS)
+PARTS = (*ON_RIG, "transports", "ipv6", *ON_LABS)
 HOSTS = 3
 
 
@@ -72,6 +73,9 @@ def measure(parts: Container[str], repeat: int, figures: list[Comparison | Sprea
     if "transports" in parts:
         log("measuring: transports")
         figures.extend(bench_transports(repeat))
+    if "ipv6" in parts:
+        log("measuring: ipv6")
+        figures.extend(bench_ipv6(repeat))
     if not any(name in parts for name in ON_LABS):
         return
     with both_systems(HOSTS, outside=1, prefixes=("bnet", "bnsw")) as systems:

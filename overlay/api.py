@@ -26,6 +26,7 @@ from pyswarm.overlay.leftovers import (
     remove_leftover_bridges,
     remove_leftover_devices,
     remove_leftover_proxy,
+    remove_leftover_relays,
     remove_leftover_tunnel,
     remove_saved_rules,
 )
@@ -42,12 +43,13 @@ from pyswarm.overlay.types.network import (
     LocalNetwork,
     bridge_name,
 )
-from pyswarm.overlay.types.proxy import PROXY_UID
+from pyswarm.overlay.types.proxy import PROXY_UID, RELAY_UID
 from pyswarm.overlay.wireguard.service import TunnelPaths
 
 __all__ = [
     "EGRESS_DEVICE",
     "PROXY_UID",
+    "RELAY_UID",
     "RESOLVER_ADDR",
     "BandwidthLimits",
     "EngineContainer",
@@ -77,6 +79,7 @@ __all__ = [
     "remove_leftover_bridges",
     "remove_leftover_devices",
     "remove_leftover_proxy",
+    "remove_leftover_relays",
     "remove_leftover_tunnel",
     "remove_saved_rules",
     "tcp_listeners",
@@ -105,6 +108,8 @@ class Overlay:
             self._parts.wireguard.update(state)
         if self._parts.relaying is not None:
             self._parts.relaying.update(state.nodes)
+        if self._parts.ipv6_relays is not None:
+            self._parts.ipv6_relays.update(state)
         self._parts.replication.update(state)
         asked = self._parts.applied_state.received(state.synced)
         self._parts.name_updates.wake()
@@ -155,6 +160,8 @@ class Overlay:
         """Removes the published ports, the proxy, the tunnel and the resolver, as this host leaves the swarm."""
         if self._parts.proxy is not None:
             await self._parts.proxy.leave()
+        if self._parts.ipv6_relays is not None:
+            await self._parts.ipv6_relays.leave()
         await self._parts.forwarding.leave_mesh()
         await self._parts.antispoof.leave()
         await self._parts.replication.leave()
@@ -242,7 +249,9 @@ class Overlay:
     def last_paths(self) -> ProbedPaths:
         """See `SelfCheck.last_paths`."""
         paths = self._parts.selfcheck.last_paths()
-        return msgspec.structs.replace(paths, firewall_faults=self._parts.firewall.faults)
+        relays = self._parts.ipv6_relays
+        host = msgspec.structs.replace(paths.host, ipv6_faults=relays.faults if relays is not None else ())
+        return msgspec.structs.replace(paths, firewall_faults=self._parts.firewall.faults, host=host)
 
     async def network_map(self, ref: str) -> NetworkMap:
         """Returns who has which address on the network that ``ref`` means. Raises NotFound."""

@@ -8,6 +8,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.overlay.enginerules.saved import make_readable
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.forwarding.reconcile import Reconciler
+from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.address import remove_local_addr
 from pyswarm.overlay.linux.linkchanges import netlink
 from pyswarm.overlay.linux.networks import Kernel
@@ -69,6 +70,11 @@ async def remove_leftover_tunnel(run_dir: Path) -> None:
 async def remove_leftover_proxy(run_dir: Path) -> None:
     """Ends the HTTPS proxy of the daemon with this run directory, and removes its keys. Raises OverlayError."""
     await HaproxyProcess(run_dir, SystemClock()).stop()
+
+
+async def remove_leftover_relays(run_dir: Path) -> None:
+    """Ends the IPv6 relays of the daemon with this run directory."""
+    await RelayProcesses(run_dir).remove_all()
 
 
 async def remove_leftover_bridges() -> None:

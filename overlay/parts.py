@@ -28,6 +28,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import Synced
 from pyswarm.overlay.forwarding.reconcile import Reconciler
 from pyswarm.overlay.forwarding.service import Forwarding
+from pyswarm.overlay.ipv6.service import Ipv6Relays
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.leftovers import (
     remove_devices_of_other_transport,
@@ -138,18 +139,20 @@ class OverlayParts:
                 on_draining=on_draining,
                 on_failure=on_failure,
             )
+        self.ipv6_relays = None if proxy_run_dir is None else Ipv6Relays(proxy_run_dir, clock, on_failure)
         self.requests = RequestMetrics(collectors)
         self._request_log: RequestLog | None = None
         if proxy_run_dir is not None and access_log is not None:
             self._request_log = RequestLog(proxy_run_dir, self.requests, AccessLog(access_log), clock)
         order = UpdateOrder()
         reconciler = Reconciler(node_id, underlay_addr, self._current_transports)
+        self._mesh = MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self.thread.run)
         #: Networks and published ports in the kernel.
         self.forwarding = Forwarding(
             clock=clock,
             thread=self.thread,
             reconciler=reconciler,
-            mesh=MeshService(MeshReconciler(node_id, underlay_addr, self._current_transports), self.thread.run),
+            mesh=self._mesh,
             desired=self.desired,
             order=order,
             on_routes=self._routes_applied,
@@ -254,6 +257,8 @@ class OverlayParts:
             self._on_wireguard("", "it uses the UDP forwarder, which cannot carry encrypted networks")
         if self.proxy is not None:
             self.proxy.start()
+        if self.ipv6_relays is not None:
+            self.ipv6_relays.start()
         if self._request_log is not None:
             self._tasks.spawn(self._request_log.run(), "request-log")
         self.forwarding.start()
@@ -288,12 +293,16 @@ class OverlayParts:
         await self.forwarding.stop()
         if self.proxy is not None:
             await self.proxy.stop()
+        if self.ipv6_relays is not None:
+            await self.ipv6_relays.stop()
         if self.wireguard is not None:
             await self.wireguard.stop()
 
     def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
         """The leader's write counts as applied only when the proxy has followed the mesh."""
         self.requests.retain({route.service_name for route in routes})
+        if self.ipv6_relays is not None:
+            self.ipv6_relays.follow_mesh(self._mesh.publications)
         if self.proxy is not None:
             self.proxy.update(routes, synced)
         else:
@@ -322,6 +331,8 @@ class OverlayParts:
             await self._clock.sleep(self._resync_s)
             for part in (self.vips, self.shaping, self._engine_rules, self.firewall):
                 part.resync()
+            if self.ipv6_relays is not None:
+                self.ipv6_relays.resync()
             self._resync_tables()
 
     def _resync_tables(self) -> None:

@@ -21,12 +21,14 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.domain_status import Listener
 from pyswarm.common.types.node import MAX_LISTENING
-from pyswarm.overlay.api import PROXY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
+from pyswarm.overlay.api import PROXY_UID, RELAY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 from pyswarm.proto import queries
 
 #: A UDP socket on a port that clients use counts as a server when it lasts this long.
 LASTING_S = 30.0
 _LISTEN, _UNCONNECTED = "0A", "07"
+#: The sockets of the HTTPS proxy and of the IPv6 relays belong to the swarm, not to the host's own programs.
+_OUR_UIDS = (PROXY_UID, RELAY_UID)
 _PROC = Path("/proc/net")
 _PORT_RANGE = Path("/proc/sys/net/ipv4/ip_local_port_range")
 #: The kernel prints an address in groups of four bytes, each in reverse order.
@@ -47,7 +49,7 @@ def bound_sockets(protocol: str, lines: Iterable[str]) -> Iterator[BoundSocket]:
     """The bound sockets in the lines of ``/proc/net/tcp`` or ``udp`` (or tcp6, udp6). Pure."""
     for addr, port, uid, inode in _rows(protocol, lines):
         # The resolver and DRBD listen on addresses of the host that no published port uses.
-        if addr != _RESOLVER and uid != PROXY_UID and not _is_for_replication(addr):
+        if addr != _RESOLVER and uid not in _OUR_UIDS and not _is_for_replication(addr):
             yield BoundSocket(protocol, port, inode)
 
 
@@ -110,7 +112,7 @@ def read_sockets() -> tuple[list[BoundSocket], range]:
         found += [
             BoundSocket("tcp", each.port, str(each.inode))
             for each in listeners
-            if each.addr != RESOLVER_ADDR and each.uid != PROXY_UID
+            if each.addr != RESOLVER_ADDR and each.uid not in _OUR_UIDS
         ]
     low, high = _PORT_RANGE.read_text().split()
     return found, range(int(low), int(high) + 1)

@@ -14,6 +14,8 @@ from pathlib import Path
 from lab import network, processes
 from lab.names import lab_of
 
+from pyswarm.overlay.types.proxy import RELAY_UID
+
 TICKS_PER_S = 100.0
 #: By the beginning of the process name that the kernel has, which is at most 15 characters long.
 _BY_NAME = {
@@ -51,6 +53,8 @@ def _stat(pid: int) -> list[str]:
 def kind_of(pid: int) -> str:
     """Returns the line in which a process counts."""
     name = Path(f"/proc/{pid}/comm").read_text().strip()
+    if Path(f"/proc/{pid}").stat().st_uid == RELAY_UID:
+        return "IPv6 relays"  # They run the engine's docker-proxy, but their cost is ours.
     for beginning, kind in _BY_NAME.items():
         if name.startswith(beginning):
             return kind

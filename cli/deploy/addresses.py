@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.deploy.snapshot import Snapshot
 from pyswarm.cli.specs.domains import served_domains, url_of
+from pyswarm.cli.specs.ipv6_ports import is_ipv6_only
 from pyswarm.cli.tasks.states import is_running
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ _MAX_SHOWN = 8
 def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: Snapshot) -> str:
     """A name or address of the swarm for the client that connects to ``host``, which is empty if it does not do so
     directly, and resolves to ``ipv4_addrs``. A single word may mean nothing to a browser, a tunnel's end forwards
-    only one port, and the routing mesh has no IPv6, so a node's address is used for those."""
+    only one port, and the routing mesh may have no IPv6, so a node's address is used for those."""
     if "." in host and any(not ip_address(addr).is_loopback for addr in ipv4_addrs):
         return host
     ready = [node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"]
@@ -54,7 +55,7 @@ def _addresses(service: Service, snapshot: Snapshot, swarm: str) -> Iterator[str
     yield from map(url_of, served_domains(service))
     for port in service["Endpoint"].get("Ports", ()):
         if port["PublishMode"] == "ingress":
-            yield _address(swarm, port)
+            yield _address("::" if is_ipv6_only(service, port) else swarm, port)
     for task in snapshot.current_tasks(service):
         if not is_running(task) or snapshot.is_lost(task):
             continue

@@ -124,3 +124,5 @@ REBOOT_SILENCES: Final = 6
 ZONE_FINDINGS: Final = 6
 #: The swarm remembers which outdated copies of paths have unsent writes, and returns the unsent data of a task.
 UNSENT_DATA: Final = 6
+#: Hosts relay published ports from IPv6 to the routing mesh.
+IPV6_PORTS: Final = 6

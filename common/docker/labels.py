@@ -8,6 +8,9 @@ STACK_LABEL = "com.docker.stack.namespace"
 HOST_LABEL = "pyswarm.compose.host"
 #: On a service that has moved in from Docker Compose: the ID of the node on which clients expect its ports.
 PORT_HOST_LABEL = "pyswarm.compose.port-host"
+#: On a service: the ports that its Compose file publishes only on ``0.0.0.0``, and those only on ``[::]``.
+IPV4_ONLY_LABEL = "pyswarm.compose.ipv4-only"
+IPV6_ONLY_LABEL = "pyswarm.compose.ipv6-only"
 #: On a container of a Compose project: ``cache`` lets the data in its image's volumes go with it.
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"
 #: On a volume that was made for a ``VOLUME`` of an image, and on its mount in a task: its path.

@@ -44,6 +44,8 @@ class ClusterExtras(Object, frozen=True):
     https: Annotated[HttpsSettings, Since(3)] = HttpsSettings()
     #: The backup interval of volumes that have no setting of their own; 0 for none.
     volume_backup_every_s: Annotated[int, Since(4)] = 0
+    #: Whether the routing mesh's ports answer over IPv6. On in a new swarm, and left off by an upgrade.
+    ipv6_ports: Annotated[bool, Since(6)] = False
 
 
 class RaftSettings(Object, frozen=True):

@@ -18,17 +18,19 @@ class PathKind(Object, frozen=True, omit_defaults=False):
 
 
 class HostNetwork(Object, frozen=True):
-    """What makes a host's probes fail, other than a firewall. ``has_addrs_of`` are the ids of the nodes whose
+    """The faults of a host's network, other than a firewall. ``has_addrs_of`` are the ids of the nodes whose
     data-path address it has itself, and ``rival_mac`` is that of another machine that answers for its own."""
 
     conntrack: ConntrackUsage = ConntrackUsage()
     has_addrs_of: tuple[str, ...] = ()
     rival_mac: str = ""
+    #: A text for each reason why published ports do not answer over IPv6.
+    ipv6_faults: tuple[str, ...] = ()
 
     @property
     def has_fault(self) -> bool:
         """Whether anything needs attention."""
-        return self.conntrack.is_nearly_full or bool(self.has_addrs_of or self.rival_mac)
+        return self.conntrack.is_nearly_full or bool(self.has_addrs_of or self.rival_mac or self.ipv6_faults)
 
 
 class ProbedPaths(Object, frozen=True):

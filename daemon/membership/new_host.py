@@ -9,7 +9,7 @@ from pyswarm.agent.leftovers import remove_leftovers
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import NodeDescription
-from pyswarm.overlay.api import OverlayError, give_back_host, remove_leftover_proxy
+from pyswarm.overlay.api import OverlayError, give_back_host, remove_leftover_proxy, remove_leftover_relays
 
 log = get_logger("node")
 
@@ -30,7 +30,9 @@ async def describe_host(clock: Clock, addr: str, mtu: int) -> NodeDescription:
 async def restore_host_settings(run: Path) -> None:
     """Undoes what the overlay changed on this host. A failure is only logged, as the node has left by then."""
     try:
-        await remove_leftover_proxy(run)  # it still runs if the agent could not be started
+        # These still run if the agent could not be started.
+        await remove_leftover_relays(run)
+        await remove_leftover_proxy(run)
         await give_back_host()
     except OverlayError as exc:
         log.warning("left the swarm, but could not restore this host's settings", reason=str(exc))

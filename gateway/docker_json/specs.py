@@ -245,6 +245,7 @@ class _SwarmExtras(Object, frozen=True):
     encrypted: bool | None = None
     https: HttpsSettings | None = None
     volume_backup_every_s: int | None = None
+    ipv6_ports: bool | None = None
 
 
 class SwarmSpec(Object, frozen=True):
@@ -270,7 +271,7 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
     extras = given.pyswarm
     # An empty ``Pyswarm`` resets the policy.
     every_s = extras.volume_backup_every_s
-    sets_others = extras.encrypted is not None or extras.https is not None or every_s is not None
+    sets_others = any(value is not None for value in (extras.encrypted, extras.https, every_s, extras.ipv6_ports))
     sets_policy = has_key(member(raw, EXTRAS), "Policy") or (has_key(raw, EXTRAS) and not sets_others)
     return replace(
         spec,
@@ -279,12 +280,14 @@ def cluster_spec(raw: Any, present: ClusterSpec | None = None) -> ClusterSpec:
             policy=extras.policy if sets_policy else present.pyswarm.policy,
             https=present.pyswarm.https if extras.https is None else extras.https,
             volume_backup_every_s=present.pyswarm.volume_backup_every_s if every_s is None else every_s,
+            ipv6_ports=present.pyswarm.ipv6_ports if extras.ipv6_ports is None else extras.ipv6_ports,
         ),
     )
 
 
 def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
-    """The settings of a new cluster: ``given``, which was read from ``raw``, with today's default policy.
+    """The settings of a new cluster: ``given``, which was read from ``raw``, with today's default policy, and
+    with published ports over IPv6 unless they are declined.
 
     Raises InvalidArgument for a signing certificate of the user's own, which clients give only later.
     """
@@ -294,6 +297,7 @@ def first_cluster_spec(raw: Any, given: SwarmSpec) -> ClusterSpec:
             "swarm ca --rotate --ca-cert FILE --ca-key FILE'"
         )
     spec = to_cluster_spec(given)
+    spec = replace(spec, pyswarm=replace(spec.pyswarm, ipv6_ports=given.pyswarm.ipv6_ports is not False))
     if has_key(member(member(raw, EXTRAS), "Policy"), "Allowed"):
         return spec
     policy = replace(spec.pyswarm.policy, allowed=ALLOWED_AT_INIT)
@@ -314,6 +318,7 @@ def to_cluster_spec(given: SwarmSpec) -> ClusterSpec:
             policy=given.pyswarm.policy,
             https=given.pyswarm.https or HttpsSettings(),
             volume_backup_every_s=given.pyswarm.volume_backup_every_s or 0,
+            ipv6_ports=bool(given.pyswarm.ipv6_ports),
         ),
         encrypted=bool(given.pyswarm.encrypted),
         log_driver=_chosen(given.task_defaults.log_driver),
@@ -352,6 +357,7 @@ def given_settings(given: SwarmSpec) -> tuple[str, ...]:
         "--allow": given.pyswarm.policy != Policy(),
         "--encrypted": bool(given.pyswarm.encrypted),
         "--volume-backup-every": bool(given.pyswarm.volume_backup_every_s),
+        "--ipv6-ports": given.pyswarm.ipv6_ports is not None,
         "--acme-email": bool(https.acme_email),
         "--acme-directory": bool(https.acme_directory),
         "--trusted-proxy": bool(https.trusted_proxies),

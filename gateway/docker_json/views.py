@@ -270,6 +270,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
     encrypted = {"Encrypted": True} if spec.encrypted else {}
     https = {"Https": fields} if (fields := plain(spec.pyswarm.https)) else {}
     backups = {"VolumeBackupEvery": every_s} if (every_s := spec.pyswarm.volume_backup_every_s) else {}
+    ipv6 = {"IPv6Ports": True} if spec.pyswarm.ipv6_ports else {}
     return {
         "Name": spec.name,
         "Labels": spec.labels,
@@ -285,6 +286,7 @@ def swarm_spec(spec: ClusterSpec) -> Json:
             **encrypted,
             **https,
             **backups,
+            **ipv6,
         },
     }
 

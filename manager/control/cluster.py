@@ -2,6 +2,8 @@
 
 from msgspec.structs import replace
 
+from pyswarm.common.compatibility import features
+from pyswarm.common.compatibility.node_formats import require_format
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.security.join_token import new_join_token
@@ -66,6 +68,8 @@ class ClusterControl:
                 unlock_key=_unlock_key(cluster, spec or cluster.spec, rotate=request.rotate_unlock_key),
                 longest_cert_expiry_ns=longest,
             )
+            if changed.spec.pyswarm.ipv6_ports and not cluster.spec.pyswarm.ipv6_ports:
+                require_format(tx.view.nodes.values(), features.IPV6_PORTS, "--ipv6-ports")
             tx.update(change(tx.view, changed))
             if changed.spec.encrypted and not cluster.spec.encrypted:
                 encrypt_swarm(tx, ingress_id)

@@ -93,6 +93,8 @@ class Keys:
 def _encode(entry: object, state: OverlayState) -> bytes:
     if isinstance(entry, ServiceEntry) and entry.domain_options is not msgspec.UNSET:
         entry = replace(entry, domains=(*(entry.domains or ()), _NOT_FOR_0_3))
+    if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
+        entry = replace(entry, ports=tuple(port for port in entry.ports if port not in entry.ipv6_only_ports))
     if isinstance(entry, ServiceEntry) and entry.ports_allow:
         entry = replace(entry, ports=(), restricted_ports=entry.ports)
     if isinstance(entry, NetworkEntry | EndpointEntry):
@@ -188,6 +190,8 @@ class Mirror:
             entry = replace(entry, domains=entry.domains[:-1])
         if isinstance(entry, ServiceEntry) and entry.restricted_ports is not msgspec.UNSET:
             entry = replace(entry, ports=entry.restricted_ports, restricted_ports=msgspec.UNSET)
+        if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
+            entry = replace(entry, ports=(*entry.ports, *entry.ipv6_only_ports))
         if entry is None:
             return entries.pop(name, None) is not None
         if entries.get(name) == entry:

@@ -167,6 +167,11 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     #: Only in etcd, where it takes the place of ``ports`` if there is ``ports_allow``.
     restricted_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
+    #: Those of ``ports`` that answer over IPv6. Written only if there are any.
+    ipv6_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
+    #: Those of ``ports`` that are closed to IPv4 clients. Written only if there are any. In etcd, ``ports`` lacks
+    #: them, because a host of release 0.5 would open them.
+    ipv6_only_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def uses_mesh(self) -> bool:

@@ -1,8 +1,8 @@
 """The table that limits who reaches published ports: ``pyswarm.ports.allow``. Pure.
 
 It sees packets before their destination is translated, so the same rules cover the mesh, the engine's rules for
-mode ``host``, and the engine's proxy, which takes IPv6. It does not spare established connections, so a client
-that is taken off the list is cut off.
+mode ``host``, and the relays and the engine's proxy, which take IPv6. It does not spare established connections,
+so a client that is taken off the list is cut off. A port on ``[::]`` alone has a list with all of IPv6.
 """
 
 import hashlib
@@ -15,6 +15,7 @@ from pyswarm.overlay.types.network import RESOLVER_ADDR, RESOLVER_PORT
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 FAMILY = "inet"
+_ALL_OF_IPV6 = ("::/0",)
 
 _NAMES = f"meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT}"
 _ARRIVE = NftChain(
@@ -33,13 +34,16 @@ _NOT_FOR_HERE = "fib daddr type != { local, broadcast, anycast, multicast } acce
 
 
 def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedPort]:
-    """Returns the mesh's ports that have a list, and those of this host's tasks."""
-    of_mesh = (
-        RestrictedPort(port.protocol, port.published, service.ports_allow)
-        for service in state.services.values()
-        if service.ports_allow
-        for port in service.ports
-    )
+    """Returns the mesh's ports that have a list, and those of this host's tasks. A client of a port with two lists
+    has to be on both."""
+    of_mesh = []
+    for service in state.services.values():
+        if service.ports_allow:
+            of_mesh += [
+                RestrictedPort(port.protocol, port.published, service.ports_allow) for port in service.ports
+            ]
+        for port in service.ipv6_only_ports or ():
+            of_mesh.append(RestrictedPort(port.protocol, port.published, _ALL_OF_IPV6))
     own = state.nodes.get(node_id)
     return frozenset((*of_mesh, *((own and own.restricted) or ())))
 

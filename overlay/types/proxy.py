@@ -8,6 +8,8 @@ from pyswarm.common.types import Domain, DomainOptions
 
 #: The user and group that the proxy runs as. No other user may connect to tasks through the mesh.
 PROXY_UID: Final = 65530
+#: The user and group of the IPv6 relays, which must not be able to read the proxy's keys.
+RELAY_UID: Final = 65529
 
 
 class ProxyServer(msgspec.Struct, frozen=True):

@@ -85,6 +85,7 @@ def test_the_plan_lists_every_difference(cluster: Cluster, tmp_path: Path, relea
         Question("name", "db", "worker", "db.1"): "worker.1, worker.2",
         Question("name", "admin", "db", "admin.1"): "unknown",
         Question("port", "web", f"{port}/udp", "h3 at h2"): "web",
+        Question("port", "web", f"{port}/udp", "h2 at its IPv6 loopback"): "web",
         Question("port", "admin", f"{port + 1}/tcp", "h2 at its loopback"): "admin",
         Question("port", "admin", f"{port + 1}/tcp", "h3 at h2"): "no answer",
         Question("name", "worker", "server", "worker.2"): "the host h2",

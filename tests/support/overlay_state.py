@@ -23,7 +23,11 @@ def overlay_state(view: View) -> OverlayState:
     ports = replicated_ports(view.volumes.values())
     nodes = {n.id: node_entry(n, replicates=ports.get(n.id, ())) for n in view.nodes.values() if n.underlay_addr}
     networks = {n.id: network_entry(n) for n in view.networks.values()}
-    services = {service.id: service_entry(service, isolated, protected) for service in view.services.values()}
+    has_ipv6 = view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
+    services = {
+        service.id: service_entry(service, isolated, protected, has_ipv6=has_ipv6)
+        for service in view.services.values()
+    }
     if closed := closed_paths_entry(view):
         services[closed.service_id] = closed
     endpoints: dict[tuple[str, str], EndpointEntry] = {}

@@ -119,8 +119,14 @@ def upgrade(lab: Lab, old: Release) -> int:
         learn(lab, "h3")
     with step(f"the worker of {old.version} still gets new tasks, and is upgraded"):
         deploy_twice(lab, "upgraded")
+        refused = lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports", check=False)
+        assert f"upgrade or remove {OLD_WORKER}" in refused.stderr
         failed += replace(lab, OLD_WORKER, keeps_names=keeps_names)
         lab.sh("h1", "pyswarm", "network", "check")
+    with step("no port answers over IPv6 until the setting is turned on"):
+        assert hosts_with_ipv6_port(lab) == []
+        assert "8080/tcp (web)" in lab.sh("h1", "pyswarm", "swarm", "update", "--ipv6-ports").stdout
+        wait_until(lambda: hosts_with_ipv6_port(lab) == [*HOSTS, *WORKERS], LIMIT_S, "all hosts answer")
     if keeps_names:
         failed += failed_lookups(lab)
     if kept is not None:
@@ -139,6 +145,12 @@ def upgrade(lab: Lab, old: Release) -> int:
     with step("all managers get the next release, which is the same"):
         failed += sum(replace(lab, host) for host in HOSTS)
     return failed + failed_lookups(lab) - before
+
+
+def hosts_with_ipv6_port(lab: Lab) -> list[str]:
+    """Returns the hosts on which the published port answers over IPv6."""
+    request = ("curl", "-gsf", "-m", "3", "--noproxy", "*", "http://[::1]:8080/")
+    return [host for host in (*HOSTS, *WORKERS) if lab.sh(host, *request, check=False).returncode == 0]
 
 
 def deploy_twice(lab: Lab, name: str) -> None:

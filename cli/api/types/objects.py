@@ -266,6 +266,7 @@ class SwarmExtras(TypedDict, total=False):
     Encrypted: bool
     Https: HttpsSettings
     VolumeBackupEvery: int
+    IPv6Ports: bool
 
 
 class Policy(TypedDict, total=False):

@@ -91,7 +91,7 @@ def _after_move(client: Client, project: Project, record: Move, request: MoveReq
     server's paths first, and are backed up afterwards."""
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
     project, translation, choices = selection_of(with_record(project, record), request.options)
-    print_notices(translation)
+    print_notices(client, translation)
     if new_paths:
         translation = translation._replace(storage=translation.storage._replace(home=record.node_id))
         # A refusal must come before the question, and before the record changes.

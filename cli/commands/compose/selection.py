@@ -9,6 +9,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError, UsageError
+from pyswarm.cli.specs.ipv6_ports import TURN_ON_IPV6_PORTS, has_ipv6_ports
 from pyswarm.common.text import escaped, is_number
 
 if TYPE_CHECKING:
@@ -60,14 +61,25 @@ def selected(client: Client, options: dict[str, Any]) -> Selection:
     from pyswarm.cli.deploy.move_in.record import moved_project
 
     selection = selection_of(moved_project(client, checked_project(options)), options)
-    print_notices(selection.translation)
+    print_notices(client, selection.translation)
     return selection
 
 
-def print_notices(translation: "Translation") -> None:
+def _print_ipv6_notice(client: "Client", translation: "Translation") -> None:
+    """Tells the user if the files publish ports on ``[::]``, and the swarm does not."""
+    if not translation.ipv6_services:
+        return
+    cluster = client.get("/info")["Swarm"].get("Cluster")
+    if cluster is not None and not has_ipv6_ports(cluster["Spec"]):
+        notice = f"ports on [::] answer over IPv4 and not over IPv6, until an admin runs {TURN_ON_IPV6_PORTS}"
+        click.echo(escaped(f"{', '.join(translation.ipv6_services)}: {notice}"), err=True)
+
+
+def print_notices(client: "Client", translation: "Translation") -> None:
     """Tells the user where the swarm adapts the project."""
     for notice in translation.notices:
         click.echo(escaped(notice), err=True)
+    _print_ipv6_notice(client, translation)
 
 
 def checked_project(options: dict[str, Any]) -> "Project":

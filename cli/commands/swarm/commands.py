@@ -19,6 +19,7 @@ from pyswarm.cli.shared.output import emit
 from pyswarm.cli.shared.units import parse_duration, parse_int, parse_uint
 from pyswarm.cli.specs.backups import apply_backup_interval, backup_option
 from pyswarm.cli.specs.https import apply_https, given_https, https_options
+from pyswarm.cli.specs.ipv6_ports import apply_ipv6_ports, changed_port_lines, has_ipv6_ports
 from pyswarm.cli.specs.values import LOG_OPTION
 from pyswarm.common.command_lines import command_line, option
 from pyswarm.common.docker.encrypted_option import asks_encryption
@@ -135,6 +136,7 @@ def print_join_command(client: Client, role: str, only: bool = False) -> None:
     help="External CA that signs node certificates",
 )
 @click.option("--force-new-cluster", is_flag=True, help="Start a new cluster from the current state")
+@click.option("--ipv6-ports", is_flag=True, default=None, help="Published ports answer over IPv6 too [true]")
 @click.option("--listen-addr", metavar="ADDR", default="0.0.0.0:2377", show_default=True, help="Listen address")
 @_log_driver_options
 @_raft_options
@@ -149,6 +151,7 @@ def init(client: Client, **given: Any) -> None:
     apply_https(spec, given_https(given))
     apply_backup_interval(spec, given["volume_backup_every"])
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
+    apply_ipv6_ports(spec, given["ipv6_ports"])
     if given["encrypted"]:
         spec["Pyswarm"] = {**spec.get("Pyswarm", {}), "Encrypted": True}
     endpoints = [part.strip() for part in given["etcd_endpoints"].split(",") if part.strip()]
@@ -279,6 +282,7 @@ def leave(client: Client, force: bool) -> None:
 )
 @external_ca_option
 @click.option("--heartbeat-url", metavar="URL", help='The leader calls it each minute ("-": STDIN, "": none)')
+@click.option("--ipv6-ports", is_flag=True, default=None, help="Published ports answer over IPv6 too (true|false)")
 @_log_driver_options
 @_raft_options
 @click.option("--task-history-limit", type=_INT, help="Finished tasks to keep per slot")
@@ -297,6 +301,7 @@ def update(client: Client, **given: Any) -> None:
     apply_https(spec, given_https(given))
     apply_backup_interval(spec, given["volume_backup_every"])
     _apply_log_driver(spec, given["log_driver"], given["log_opt"])
+    apply_ipv6_ports(spec, given["ipv6_ports"])
     autolock = given["autolock"]
     locks = autolock and not spec["EncryptionConfig"]["AutoLockManagers"]
     if autolock is not None:
@@ -307,6 +312,9 @@ def update(client: Client, **given: Any) -> None:
     if heartbeat is not None:
         set_heartbeat(client, heartbeat)
     emit("Swarm updated.")
+    if has_ipv6_ports(spec) != has_ipv6_ports(swarm["Spec"]):
+        for line in changed_port_lines(client.listed("services", {}), is_on=has_ipv6_ports(spec)):
+            emit(line)
     if given["encrypted"]:
         for line in _remaining_in_clear(client.listed("networks", {}, whole="1")):
             emit(line)

@@ -8,6 +8,13 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.ports import check_port, check_target, port_range
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.cli.specs.ports import MAX_PORTS
+from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
+from pyswarm.common.services.port_families import port_key
+
+_ALL_IPV4, _ALL_IPV6 = "0.0.0.0", "::"  # noqa: S104 - compared with what a file says
+#: A key of a translated port. Its value is the set of the unspecified addresses on which the file publishes the
+#: port, in which an empty text stands for a binding without an address.
+_WILDCARDS = "wildcards"
 
 
 def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list[Config]:
@@ -24,6 +31,8 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
         return []
     bindings = (each.get("driver_opts", {}).get(BINDING_OPTION) for each in networks)
     default_address = next(filter(None, bindings), "")
+    if default_address == _ALL_IPV4:
+        default_address = ""  # To the engine, this value of the option means both IP versions.
     # The routing mesh leads to virtual IPs on overlay networks only.
     has_mesh = not network_mode and service.get("deploy", {}).get("endpoint_mode", "").lower() != "dnsrr"
     found: dict[object, Config] = {}
@@ -38,7 +47,33 @@ def ports(name: str, model: Config, network_mode: str, notices: Notices) -> list
     if len(found) > MAX_PORTS:
         text = f"{len(found)} ports are given, at most {MAX_PORTS} are allowed: use network_mode: host"
         raise InvalidValue(text, "services", name, "ports")
-    return list(found.values())
+    return [_with_engine_address(port) for port in found.values()]
+
+
+def family_labels(translated_ports: list[Config]) -> dict[str, str]:
+    """Returns the service labels that name the ports of the routing mesh which have only one IP version."""
+    wildcards: dict[str, set[str]] = {}
+    for port in translated_ports:
+        if port["mode"] == "ingress":
+            key = port_key(port["protocol"], port["published"], port["target"])
+            wildcards.setdefault(key, set()).update(port[_WILDCARDS])
+    labels = {}
+    for label, address in ((IPV4_ONLY_LABEL, _ALL_IPV4), (IPV6_ONLY_LABEL, _ALL_IPV6)):
+        if keys := [key for key, addresses in wildcards.items() if addresses == {address}]:
+            labels[label] = ",".join(sorted(keys))
+    return labels
+
+
+def asks_mesh_for_ipv6(translated_ports: list[Config]) -> bool:
+    """Returns whether the file names the address ``[::]`` for any port of the routing mesh."""
+    return any(port["mode"] == "ingress" and _ALL_IPV6 in port[_WILDCARDS] for port in translated_ports)
+
+
+def _with_engine_address(port: Config) -> Config:
+    """Returns the port with ``host_ip`` if it is in mode ``host`` and has only one IP version."""
+    if port["mode"] == "host" and port.get(_WILDCARDS) in ({_ALL_IPV4}, {_ALL_IPV6}):
+        return {**port, "host_ip": min(port[_WILDCARDS])}
+    return port
 
 
 def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
@@ -55,15 +90,18 @@ def _port(name: str, given: Config, has_mesh: bool, notices: Notices) -> Config:
     if address.is_unspecified:
         if mode == "ingress" and not has_mesh:
             notices.add("ports are published only on the task's host, as the service has no virtual IP", name)
-        return {**port, "mode": mode if has_mesh else "host"}
+        wildcard = str(address) if given["host_ip"] else ""
+        return {**port, "mode": mode if has_mesh else "host", _WILDCARDS: {wildcard}}
     hint = "" if address.is_loopback else "; a placement constraint must choose the host with that address"
     notices.add(f"ports on {address} answer only on the host where the task runs{hint}", name)
     return {**port, "mode": "host", "host_ip": str(address)}
 
 
 def _one_of(name: str, first: Config, second: Config, notices: Notices) -> Config:
-    """Chooses between two bindings of one port, as a service publishes it once. Raises ValueError unless they are
-    the loopback addresses of IPv4 and IPv6."""
+    """Makes one port of two bindings, as a service publishes it once. Raises ValueError unless they are the
+    unspecified or the loopback addresses of IPv4 and IPv6."""
+    if _WILDCARDS in first and _WILDCARDS in second and first == {**second, _WILDCARDS: first[_WILDCARDS]}:
+        return {**first, _WILDCARDS: first[_WILDCARDS] | second[_WILDCARDS]}
     if first["target"] != second["target"] or {first.get("host_ip"), second.get("host_ip")} != {
         "127.0.0.1",
         "::1",

@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.old_names import add_replica_names, old_names_of
 from pyswarm.cli.composefile.cluster.own_names import resolve_own_names
-from pyswarm.cli.composefile.cluster.ports import ports
+from pyswarm.cli.composefile.cluster.ports import asks_mesh_for_ipv6, family_labels, ports
 from pyswarm.cli.composefile.cluster.process import process
 from pyswarm.cli.composefile.cluster.resources import host_limits, resources
 from pyswarm.cli.composefile.cluster.updates import update_labels
@@ -39,6 +39,8 @@ class Translation(NamedTuple):
     notices: list[str]
     needs: list[Need]
     storage: Storage
+    #: The keys of the services that publish a port of the routing mesh on ``[::]``.
+    ipv6_services: tuple[str, ...] = ()
 
 
 def translate(project: Project) -> Translation:
@@ -63,7 +65,8 @@ def translate(project: Project) -> Translation:
         )
         for name, service in project.model["services"].items()
     }
-    return Translation(stack, resolve_image, notices.lines(), needs(config), storage)
+    ipv6_services = [name for name, service in config["services"].items() if asks_mesh_for_ipv6(service["ports"])]
+    return Translation(stack, resolve_image, notices.lines(), needs(config), storage, tuple(ipv6_services))
 
 
 def _config(project: Project, notices: Notices) -> Config:
@@ -119,6 +122,7 @@ def _service(project: Project, name: str, jobs: set[str], linked: networks.Links
         "networks": {} if mode else networks.attachments(name, services, aliases, notices),
         "ports": ports(name, project.model, mode, notices),
     }
+    translated["deploy"]["labels"] |= family_labels(translated["ports"])
     resolve_own_names(name, translated, notices)
     add_replica_names(name, service, translated, old_names.replica_names, notices)
     return translated

@@ -8,6 +8,7 @@ from pyswarm.common.docker.hostname import MAX_BYTES
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.docker.name_templates import expand_names
 from pyswarm.common.docker.templates import has_template, template_values
+from pyswarm.common.services.port_families import PortFamilies
 from pyswarm.common.services.published_ports import allowed_at_creation, restricted_host_ports
 from pyswarm.common.types import (
     PREFER_LOCAL_LABEL,
@@ -92,15 +93,21 @@ def restricted_ports(
 
 
 def service_entry(
-    service: Service, isolated: Collection[str] = (), protected_names: Set[str] = frozenset()
+    service: Service,
+    isolated: Collection[str] = (),
+    protected_names: Set[str] = frozenset(),
+    *,
+    has_ipv6: bool = False,
 ) -> ServiceEntry:
     """The names, virtual IPs and ports by which a service is reached. ``isolated`` are the stacks that have or had
-    a limited operator, and ``protected_names`` the names that have a protected path."""
+    a limited operator, and ``protected_names`` the names that have a protected path. ``has_ipv6`` is the
+    swarm's setting for published ports."""
     vips = {vip.network_id: vip.addr.partition("/")[0] for vip in service.endpoint.virtual_ips}
     attached, replicated = service.spec.task_template.networks, service.spec.mode.replicated
     has_no_replicas = service.stopped is not None or (replicated is not None and replicated.replicas == 0)
     # Release 0.3 leaves out a protected path, whose requests would then go to the service of a shorter one.
     has_options = service.endpoint.has_domain_options or has_name_among(service, protected_names)
+    ipv6_ports, ipv6_only_ports = _ipv6_ports(service) if has_ipv6 else ((), ())
     return ServiceEntry(
         service_id=service.id,
         name=service.spec.name,
@@ -116,6 +123,19 @@ def service_entry(
         domain_target=service.endpoint.domain_target if has_options else msgspec.UNSET,
         scaled_to_zero=True if has_no_replicas and service.endpoint.domains else msgspec.UNSET,
         ports_allow=service.endpoint.ports_allow or msgspec.UNSET,
+        ipv6_ports=ipv6_ports or msgspec.UNSET,
+        ipv6_only_ports=ipv6_only_ports or msgspec.UNSET,
+    )
+
+
+def _ipv6_ports(service: Service) -> tuple[tuple[PublishedPort, ...], tuple[PublishedPort, ...]]:
+    """Returns the service's ports that answer over IPv6, and those that do not answer over IPv4."""
+    given = service.spec.endpoint_spec.ports if service.spec.endpoint_spec is not None else ()
+    families = PortFamilies(service.spec.labels, [(port.protocol, port.published_port) for port in given])
+    ports = _ingress(service.endpoint.ports)
+    return (
+        tuple(port for port in ports if families.has_ipv6(port.protocol, port.published, port.target)),
+        tuple(port for port in ports if not families.has_ipv4(port.protocol, port.published, port.target)),
     )
 
 

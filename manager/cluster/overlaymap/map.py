@@ -20,7 +20,7 @@ from pyswarm.manager.cluster.overlaymap.entries import (
     restricted_ports,
     service_entry,
 )
-from pyswarm.manager.consensus.state import Event, Store
+from pyswarm.manager.consensus.state import Event, Store, View
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.resources.allocator.transports import is_encrypted
 from pyswarm.manager.resources.domains.protection import has_name_among, names_with_protected_path
@@ -56,6 +56,7 @@ class OverlayMap:
         self._isolated: frozenset[str] = frozenset()
         self._protected_names: frozenset[str] = frozenset()
         self._encrypted = False
+        self._has_ipv6_ports = False
         self._replicated: dict[str, tuple[ReplicatedPort, ...]] = {}
         #: By task id: its node and its restricted ports, if it has any.
         self._restricted: dict[str, tuple[str, tuple[RestrictedPort, ...]]] = {}
@@ -70,6 +71,7 @@ class OverlayMap:
         """
         view, state = self._store.view, self.state
         self._isolated, self._encrypted = isolated_stacks(view), is_encrypted(view)
+        self._has_ipv6_ports = _has_ipv6_ports(view)
         self._protected_names = names_with_protected_path(view)
         self._replicated = replicated_ports(view.volumes.values())
         self._served.clear()
@@ -120,6 +122,9 @@ class OverlayMap:
         if is_encrypted(view) != self._encrypted:
             self._encrypted = not self._encrypted
             others |= {(Node, node.id): None for node in view.nodes.values()}
+        if _has_ipv6_ports(view) != self._has_ipv6_ports:
+            self._has_ipv6_ports = not self._has_ipv6_ports
+            others |= {(Service, service.id): None for service in view.services.values()}
         for kind, object_id in others:
             for task in self._take(kind, object_id, changed):
                 tasks[task.id] = None
@@ -150,7 +155,11 @@ class OverlayMap:
             return []
         if kind is Service:
             service = view.services.get(object_id)
-            entry = None if service is None else service_entry(service, self._isolated, self._protected_names)
+            entry = None
+            if service is not None:
+                entry = service_entry(
+                    service, self._isolated, self._protected_names, has_ipv6=self._has_ipv6_ports
+                )
             before = _put(state.services, "services", object_id, entry, changed)
             return view.tasks.by_service(object_id) if _inherited(entry) != _inherited(before) else []
         if kind is Network:
@@ -232,6 +241,10 @@ def withdraws(changed: Mapping[EntryKey, object], present: OverlayState) -> bool
         )
         for before in changed.values()
     )
+
+
+def _has_ipv6_ports(view: View) -> bool:
+    return view.cluster is not None and view.cluster.spec.pyswarm.ipv6_ports
 
 
 def _is_in(obj: Service | Task, stacks: frozenset[str]) -> bool:

@@ -13,6 +13,7 @@ from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.invariants import network_of
+from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr
 
@@ -39,6 +40,8 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _addr_problem(node, title, cause, "Give that machine another address.")
         if report.conntrack.is_nearly_full:
             yield {node.id} if report.conntrack.is_full else set(), _conntrack_problem(node, report.conntrack)
+        if report.ipv6_faults:
+            yield set(), ipv6_port_problem(node, report.ipv6_faults)
 
 
 def _covered_networks(view: View) -> Iterator[Problem]:

@@ -87,6 +87,10 @@ def _announcements_of_move_in(question: Question, old: str, new: str, source: st
         return ["links become network aliases, which other services see too"]
     if question.kind == "port" and old == NO_ANSWER and new != NO_ANSWER:
         return [rf"^These ports open on every host.* {subject} "]
+    if question.kind == "port" and "IPv6" in question.observer:
+        number = question.subject.partition("/")[0]
+        over_ipv6 = [about + "no longer answer over IPv6", about + f"port {number} is published on 127.0.0.1 only"]
+        return [*by_kind["port"], *over_ipv6]
     return by_kind[question.kind]
 
 

@@ -94,11 +94,12 @@ class Probe:
         return observation
 
     def _clients(self, containers: Sequence[Container]) -> Iterator[_Client]:
-        """Yields who tries each port, and at which address. Clients of another address family belong here."""
+        """Yields who tries each port, and at which address."""
         server_address = self._lab.ip(self._server)
         for host in self._hosts:
             netns = host_netns(self._lab, host)
             yield _Client(f"{host} at its loopback", netns, "127.0.0.1")
+            yield _Client(f"{host} at its IPv6 loopback", netns, "::1")
             yield _Client(f"{host} at {self._server}", netns, server_address)
             if host != self._server:
                 yield _Client(f"{self._server} at {host}", host_netns(self._lab, self._server), self._lab.ip(host))

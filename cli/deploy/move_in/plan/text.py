@@ -20,8 +20,10 @@ from pyswarm.cli.deploy.move_in.old_project.replacement import loses_mac_address
 from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, leading_containers
 from pyswarm.cli.deploy.move_in.survey.names import lost_names
 from pyswarm.cli.deploy.move_in.survey.variables import edited_keys, variables_of_new_image
+from pyswarm.cli.specs.ipv6_ports import TURN_ON_IPV6_PORTS
 from pyswarm.common.command_lines import option
 from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
+from pyswarm.common.services.port_families import MAX_IPV6_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.common.types.volume import is_anonymous
 from pyswarm.common.volumes.names import on_host
@@ -123,7 +125,7 @@ def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_comma
         if key in leading:
             texts += [*_image_changes(plan, leading[key]), *_container_changes(plan, leading[key])]
         for container in containers:
-            texts += _port_changes(container, spec)
+            texts += _port_changes(plan, container, spec)
         for text in texts:
             notices.add(text, key)
     for key, name in lost_names(project, plan.found.containers):
@@ -225,7 +227,7 @@ def _container_changes(plan: MovePlan, container: ServiceContainer) -> Iterator[
         yield f"to go back to Docker Compose later, the anonymous volume at {target} has to be saved and unpacked"
 
 
-def _port_changes(container: ServiceContainer, spec: Spec) -> Iterator[str]:
+def _port_changes(plan: MovePlan, container: ServiceContainer, spec: Spec) -> Iterator[str]:
     """Yields a text for each address and port at which the container answers now, and its service will not."""
     published = {
         (port.get("Protocol", "tcp"), port.get("PublishedPort", 0)): port
@@ -238,7 +240,10 @@ def _port_changes(container: ServiceContainer, spec: Spec) -> Iterator[str]:
             if port is None:
                 yield f"no longer has the port {number}/{protocol}; 'pyswarm compose port' shows its new one"
             elif binding["HostIp"] == "::" and port.get("PublishMode", "ingress") == "ingress":
-                yield "its ports no longer answer clients that connect over IPv6"
+                if not plan.found.has_ipv6_ports:
+                    yield f"its ports no longer answer over IPv6, unless you first run {TURN_ON_IPV6_PORTS}"
+                elif len(plan.mesh_ports) > MAX_IPV6_PORTS:
+                    yield f"some ports no longer answer over IPv6, as a host relays at most {MAX_IPV6_PORTS}"
 
 
 def _replaced_on_failure(plan: MovePlan) -> list[str]:

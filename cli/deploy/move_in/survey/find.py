@@ -20,6 +20,7 @@ from pyswarm.cli.deploy.move_in.survey.names import find_aliases
 from pyswarm.cli.deploy.move_in.survey.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
 from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
+from pyswarm.cli.specs.ipv6_ports import has_ipv6_ports
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.foreign import (
@@ -48,6 +49,8 @@ class FoundProject(NamedTuple):
     move: Move
     #: Whether an earlier command has begun the move.
     is_resumed: bool
+    #: Whether the swarm's published ports answer over IPv6.
+    has_ipv6_ports: bool = True
 
 
 def find_project(client: Client, project: Project, live_spellings: Sequence[str] = ()) -> FoundProject | Move:
@@ -55,7 +58,8 @@ def find_project(client: Client, project: Project, live_spellings: Sequence[str]
 
     ``live_spellings`` are the paths of ``--keep-live``. Raises CliError if the project cannot move in.
     """
-    if swarm_if_admin(client) is None:
+    swarm = swarm_if_admin(client)
+    if swarm is None:
         raise CliError("--move-in needs the role admin, as it stops and removes containers of a host")
     try:
         hosts = foreign_hosts(client)
@@ -90,7 +94,15 @@ def find_project(client: Client, project: Project, live_spellings: Sequence[str]
     # The paths of services without a container are still copies at this point.
     move, _ = with_live_paths(client, move, live_spellings)
     engine_api = engine.get("/version")["ApiVersion"]
-    return FoundProject(hosts, server, engine_api, containers, move, is_resumed=interrupted is not None)
+    return FoundProject(
+        hosts,
+        server,
+        engine_api,
+        containers,
+        move,
+        is_resumed=interrupted is not None,
+        has_ipv6_ports=has_ipv6_ports(swarm["Spec"]),
+    )
 
 
 def _new_record(

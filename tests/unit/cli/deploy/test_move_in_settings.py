@@ -195,12 +195,16 @@ def test_replicas_keep_their_names(setting: str, numbers: tuple[int, ...], hostn
     assert set(template["Networks"][0]["Aliases"]) == {"web", *(() if is_by_hostname else names)}
 
 
-def lines_about(settings: list[str], *containers: ServiceContainer, engine_api: str = "1.41") -> str:
+def lines_about(
+    settings: list[str], *containers: ServiceContainer, engine_api: str = "1.41", has_ipv6_ports: bool = True
+) -> str:
     """Returns the differences that the plan lists for the service ``web``."""
     project = loaded({"compose.yaml": web(*settings)})
     record = record_of(project, *containers)
     hosts = [ForeignHost("h1", "h1"), ForeignHost("h2", "h2")]
-    found = FoundProject(hosts, hosts[1], engine_api, list(containers), record, is_resumed=False)
+    found = FoundProject(
+        hosts, hosts[1], engine_api, list(containers), record, is_resumed=False, has_ipv6_ports=has_ipv6_ports
+    )
     moved = with_record(project, record)
     translation = translate(moved)
     plan = MovePlan(found, moved, translation, {"shop_web": Pin("sha256:1", "web:latest")}, [], [])
@@ -228,6 +232,16 @@ def test_the_plan_lists_a_difference_only_where_it_applies(
 ) -> None:
     assert line in lines_about([setting], *containers)
     assert line not in lines_about([], container())
+
+
+def test_the_plan_names_the_setting_that_keeps_ipv6_clients() -> None:
+    old = container(ports={"80/tcp": [{"HostIp": "::", "HostPort": "8080"}]})
+    assert "IPv6" not in lines_about(["ports: ['8080:80']"], old)
+    without_setting = lines_about(["ports: ['8080:80']"], old, has_ipv6_ports=False)
+    assert (
+        "no longer answer over IPv6, unless you first run 'pyswarm swarm update --ipv6-ports'" in without_setting
+    )
+    assert "a host relays at most 256" in lines_about(["ports: ['8080-8400:80-400']"], old)
 
 
 @pytest.mark.parametrize(("engine_api", "is_listed"), [("1.43", False), ("1.44", True), ("1.54", False)])

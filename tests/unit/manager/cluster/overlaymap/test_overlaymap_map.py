@@ -13,6 +13,7 @@ from pyswarm.common.types import (
     Access,
     ClosedPath,
     Cluster,
+    ClusterSpec,
     Domain,
     DomainOptions,
     Endpoint,
@@ -29,6 +30,7 @@ from pyswarm.common.types import (
     User,
     Volume,
 )
+from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import SUSPECT_MESSAGE
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
@@ -114,7 +116,8 @@ class World:
                 return self.put(self.networks, network.id, network)
             case 3:
                 ann = User(name="ann", role="operator", stacks=tuple(self.random.sample(STACKS, 1)))
-                old, self.cluster = self.cluster, Cluster(id="c", access=Access(users=(ann,)))
+                settings = ClusterSpec(pyswarm=ClusterExtras(ipv6_ports=self.random.random() < 0.5))
+                old, self.cluster = self.cluster, Cluster(id="c", spec=settings, access=Access(users=(ann,)))
                 return Event("update", old, self.cluster)
             case 4:
                 number, (one, other) = self.random.randrange(3), self.random.sample(("n0", "n1", "n2", ""), 2)

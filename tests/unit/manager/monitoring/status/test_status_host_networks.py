@@ -66,6 +66,12 @@ def test_a_route_that_covers_a_network_is_named_while_its_tasks_run(
     assert all(f"{route}, to which h2 has a route (vpn0)" in problem.cause for problem in problems)
 
 
+def test_ports_without_a_relay_are_a_warning() -> None:
+    report = HostNetwork(ipv6_faults=("8080/tcp: another program listens there",))
+    assert report.has_fault
+    assert said(H1, H2, h2=report) == [("warning", "Published ports do not answer over IPv6 on h2")]
+
+
 def test_a_shared_address_is_one_problem_whoever_reports_it() -> None:
     same = [("error", "Nodes h1 and h2 have the same address")]
     assert said(H1, H2, h1=HostNetwork(has_addrs_of=(H2.id,)), h2=HostNetwork(rival_mac=MAC)) == same

@@ -1,0 +1,50 @@
+"""Decides which ports this host relays from IPv6 to the routing mesh. Pure.
+
+The rules:
+
+- A relay starts only once the mesh has its port. The mesh restricts a port before it publishes the port, so no
+  client passes a relay before ``pyswarm.ports.allow`` is in effect.
+- A relay ends as soon as the swarm no longer asks for it, whether or not the mesh is in order.
+- A running relay never gives way to another one. Beyond ``MAX_IPV6_PORTS``, TCP comes before UDP, whose ranges are
+  often large, and lower numbers come first.
+"""
+
+from collections.abc import Set
+from typing import NamedTuple
+
+from pyswarm.common.services.port_families import MAX_IPV6_PORTS
+from pyswarm.overlay.etcd.model import OverlayState
+
+
+class Port(NamedTuple):
+    """A published port."""
+
+    protocol: str
+    number: int
+
+    def __str__(self) -> str:
+        return f"{self.number}/{self.protocol}"
+
+
+class RelayPlan(NamedTuple):
+    """The relays to stop and to start, and the ports that get none because of the limit."""
+
+    stop: list[Port]
+    start: list[Port]
+    beyond_limit: list[Port]
+
+
+def wanted_ports(state: OverlayState) -> frozenset[Port]:
+    """Returns the ports that shall answer over IPv6."""
+    ports = set()
+    for service in state.services.values():
+        for port in service.ipv6_ports or ():
+            ports.add(Port(port.protocol, port.published))
+    return frozenset(ports)
+
+
+def plan_relays(*, wanted: Set[Port], in_mesh: Set[Port], running: Set[Port]) -> RelayPlan:
+    """Returns the changes that lead from the ``running`` relays to the ``wanted`` ones."""
+    missing = sorted((wanted & in_mesh) - running)
+    room = max(0, MAX_IPV6_PORTS - len(running & wanted))
+    return RelayPlan(stop=sorted(running - wanted), start=missing[:room], beyond_limit=missing[room:])

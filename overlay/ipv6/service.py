@@ -1,0 +1,121 @@
+"""Keeps a relay running for each published port that shall answer over IPv6, and knows which ports have none."""
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
+from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.runtime.log import get_logger
+from pyswarm.common.services.port_families import MAX_IPV6_PORTS
+from pyswarm.common.text import abridged
+from pyswarm.overlay.errors import OverlayError
+from pyswarm.overlay.etcd.model import OverlayState
+from pyswarm.overlay.ipv6.plan import Port, plan_relays, wanted_ports
+from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
+from pyswarm.overlay.passloop import PassLoop
+from pyswarm.overlay.types.mesh import Publication
+
+log = get_logger("overlay")
+
+#: Short, because a port often passes from a container that is just stopping to the mesh.
+_RETRY_S = 1.0
+_BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
+
+
+class Ipv6Relays:
+    """Runs a pass when the wanted ports or the mesh's ports change, and after `resync`."""
+
+    def __init__(
+        self, run_dir: Path, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None
+    ) -> None:
+        self._clock = clock
+        self._processes = RelayProcesses(run_dir, self._restart_later)
+        self._passes = PassLoop("ipv6-relays", self._pass, on_failure)
+        self._retries = TaskGroupOwner("ipv6-retries", on_failure)
+        self._is_retry_due = False
+        #: None before the first state is known, so that the relays of an earlier daemon stay.
+        self._wanted: frozenset[Port] | None = None
+        self._in_mesh: frozenset[Port] = frozenset()
+        self._has_left = False
+        #: A sentence for each reason why ports have no relay, as of the last pass.
+        self.faults: tuple[str, ...] = ()
+
+    def start(self) -> None:
+        """Takes over the relays of an earlier daemon, and starts the passes."""
+        self._processes.adopt()
+        self._passes.start()
+
+    async def stop(self) -> None:
+        """Ends the passes. The relays go on."""
+        await self._passes.stop()
+        self._processes.release()
+        await self._retries.stop()
+
+    async def leave(self) -> None:
+        """Ends all relays for good, as this host leaves the swarm."""
+        self._has_left = True
+        async with self._passes.turn:
+            await self._processes.remove_all()
+            self.faults = ()
+
+    def update(self, state: OverlayState) -> None:
+        """Takes the newest desired state."""
+        wanted = wanted_ports(state)
+        if wanted != self._wanted:
+            self._wanted = wanted
+            self._passes.wake()
+
+    def follow_mesh(self, publications: Iterable[Publication]) -> None:
+        """Takes the published ports that are in place in the mesh."""
+        in_mesh = frozenset(Port(port.protocol, port.published) for port in publications)
+        if in_mesh != self._in_mesh:
+            self._in_mesh = in_mesh
+            self._passes.wake()
+
+    def resync(self) -> None:
+        """Has a pass begin soon, as the host may have got IPv6 since the last one."""
+        self._passes.wake()
+
+    async def _pass(self) -> None:
+        async with self._passes.turn:
+            if self._wanted is None or self._has_left:
+                return
+            plan = plan_relays(wanted=self._wanted, in_mesh=self._in_mesh, running=self._processes.running)
+            await self._processes.stop(plan.stop)
+            failed: dict[str, list[Port]] = {}
+            if host_has_ipv6():
+                failed = await self._start_relays(plan.start)
+                if failed:
+                    self._retry_later()
+                if plan.beyond_limit:
+                    failed[_BEYOND_LIMIT] = plan.beyond_limit
+            faults = tuple(
+                f"{abridged([str(port) for port in ports])}: {reason}" for reason, ports in failed.items()
+            )
+            if faults and faults != self.faults:
+                log.warning("published ports do not answer over IPv6", reasons=faults)
+            self.faults = faults
+
+    async def _start_relays(self, ports: Iterable[Port]) -> dict[str, list[Port]]:
+        """Returns the ports whose relays have not started, by the reason."""
+        failed: dict[str, list[Port]] = {}
+        for port in ports:
+            try:
+                await self._processes.start(port)
+            except OverlayError as exc:
+                failed.setdefault(str(exc), []).append(port)
+        return failed
+
+    def _restart_later(self, port: Port) -> None:
+        log.debug("the IPv6 relay of a published port has ended", port=str(port))
+        self._retry_later()
+
+    def _retry_later(self) -> None:
+        if not self._is_retry_due:
+            self._is_retry_due = True
+            self._retries.spawn(self._retry(), "retry")
+
+    async def _retry(self) -> None:
+        await self._clock.sleep(_RETRY_S)
+        self._is_retry_due = False
+        self._passes.wake()

@@ -1,0 +1,171 @@
+"""The IPv6 relays with the engine's real docker-proxy, in a namespace. Servers take the place of the mesh."""
+
+import asyncio
+import os
+import re
+import signal
+import socket
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from support.agents import until
+from support.env import require_binary
+from support.overlay_net import run
+
+from pyswarm.agent.host.listening import read_sockets
+from pyswarm.common.runtime.clock import SystemClock
+from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
+from pyswarm.overlay.ipv6 import process
+from pyswarm.overlay.ipv6.process import RELAY_TARGET
+from pyswarm.overlay.ipv6.service import Ipv6Relays
+from pyswarm.overlay.leftovers import remove_leftover_relays
+from pyswarm.overlay.types.mesh import Publication
+from pyswarm.overlay.types.proxy import RELAY_UID
+
+# A relay outlives the object that has started it, of which Python warns.
+pytestmark = [pytest.mark.integration_netns, pytest.mark.filterwarnings("ignore:subprocess .* is still running")]
+
+WEB, NAMES = PublishedPort("tcp", 80, 8000), PublishedPort("udp", 53, 5353)
+
+
+@pytest.fixture
+async def run_dir(machine: None, tmp_path: Path) -> AsyncIterator[Path]:
+    """The daemon's run directory. Meanwhile, a server echoes at the relay's target for ``WEB``."""
+    require_binary("ss", "docker-proxy")
+    run("ip", "link", "set", "lo", "up")
+
+    async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while data := await reader.read(100):
+            writer.write(data)
+        writer.close()
+
+    async with await asyncio.start_server(echo, RELAY_TARGET, WEB.published):
+        try:
+            yield tmp_path
+        finally:
+            await remove_leftover_relays(tmp_path)
+
+
+@asynccontextmanager
+async def daemon(run_dir: Path) -> AsyncIterator[Ipv6Relays]:
+    relays = Ipv6Relays(run_dir, SystemClock())
+    relays.start()
+    try:
+        yield relays
+    finally:
+        await relays.stop()
+
+
+def publish(relays: Ipv6Relays, *ports: PublishedPort) -> None:
+    relays.update(OverlayState(services={"s": ServiceEntry("s", "web", ports=ports, ipv6_ports=ports)}))
+    relays.follow_mesh(Publication(port.protocol, port.published, ()) for port in ports)
+
+
+def relay_pids() -> dict[int, int]:
+    """Returns the id of each listening relay, by its port."""
+    found = re.findall(r'\[::\]:(\d+) .*"docker-proxy",pid=(\d+)', run("ss", "-6", "-Htulpn"))
+    return {int(port): int(pid) for port, pid in found}
+
+
+async def echoed(connection: tuple[asyncio.StreamReader, asyncio.StreamWriter], text: bytes) -> bytes:
+    reader, writer = connection
+    writer.write(text)
+    return await asyncio.wait_for(reader.read(100), 30)
+
+
+async def test_tcp_and_udp_are_relayed_without_privileges(run_dir: Path) -> None:
+    loop = asyncio.get_running_loop()
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB, NAMES)
+        await until(lambda: len(relay_pids()) == 2, "both relays listen")
+        connection = await asyncio.open_connection("::1", WEB.published)
+        assert await echoed(connection, b"hello") == b"hello"
+        connection[1].close()
+        with (
+            socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server,
+            socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as client,
+        ):
+            server.bind((RELAY_TARGET, NAMES.published))
+            server.setblocking(False)
+            client.setblocking(False)
+            client.sendto(b"question", ("::1", NAMES.published))
+            async with asyncio.timeout(30):
+                question, sender = await loop.sock_recvfrom(server, 100)
+                server.sendto(question.upper(), sender)
+                assert await loop.sock_recv(client, 100) == b"QUESTION"
+
+        status = Path(f"/proc/{relay_pids()[WEB.published]}/status").read_text()
+        assert f"Uid:\t{RELAY_UID}\t{RELAY_UID}" in status
+        assert "CapEff:\t0000000000000400" in status
+
+        publish(relays, WEB)
+        await until(lambda: list(relay_pids()) == [WEB.published], "the other relay ends")
+
+
+async def test_a_relay_is_not_reported_as_a_program_of_the_host(run_dir: Path) -> None:
+    async with daemon(run_dir) as relays:
+        publish(relays, PublishedPort("tcp", 8080, 80), NAMES)
+        await until(lambda: len(relay_pids()) == 2, "both relays listen")
+        assert {bound.port for bound in read_sockets()[0]} == {WEB.published}  # the test's own server
+
+
+async def test_a_connection_outlasts_the_daemon_and_the_next_one_takes_over(run_dir: Path) -> None:
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB)
+        await until(lambda: relay_pids(), "the relay listens")
+    first = relay_pids()[WEB.published]
+    connection = await asyncio.open_connection("::1", WEB.published)
+    assert await echoed(connection, b"away") == b"away"
+
+    async with daemon(run_dir) as relays:
+        publish(relays, WEB, NAMES)
+        await until(lambda: len(relay_pids()) == 2, "a further relay listens")
+        assert await echoed(connection, b"back") == b"back"
+        connection[1].close()
+        assert relays.faults == ()
+
+        os.kill(first, signal.SIGKILL)
+        await until(lambda: relay_pids().get(WEB.published, first) != first, "the relay is started again")
+
+        await relays.leave()
+        assert relay_pids() == {}
+        assert list(run_dir.iterdir()) == []
+
+
+async def test_a_port_in_use_is_named_and_relayed_once_it_is_free(run_dir: Path) -> None:
+    async with daemon(run_dir) as relays:
+        with socket.create_server(("::", WEB.published), family=socket.AF_INET6):
+            publish(relays, WEB, NAMES)
+            await until(lambda: relays.faults, "the conflict is named")
+            assert relays.faults == ("80/tcp: another program listens there",)
+            assert list(relay_pids()) == [NAMES.published]
+        await until(lambda: len(relay_pids()) == 2 and not relays.faults, "the port is relayed")
+
+
+@pytest.mark.usefixtures("machine")
+def test_a_host_on_which_ipv6_is_disabled_is_recognized() -> None:
+    run("ip", "link", "set", "lo", "up")
+    run("sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
+    assert not process.host_has_ipv6()
+    run("sh", "-c", "echo 0 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
+    assert process.host_has_ipv6()
+
+
+async def test_a_program_that_fails_is_named(run_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with daemon(run_dir) as relays:
+        monkeypatch.setattr(process, "_PROGRAM", "false")
+        publish(relays, WEB)
+        await until(lambda: relays.faults, "the failure is named")
+        assert relays.faults == ("80/tcp: false does not start: it gave no reason",)
+
+
+async def test_the_file_of_an_ended_relay_never_leads_to_another_process(run_dir: Path) -> None:
+    bystander = await asyncio.create_subprocess_exec("sleep", "60")
+    (run_dir / "ipv6").mkdir()
+    (run_dir / "ipv6" / "tcp-80.pid").write_text(f"{bystander.pid}\n")
+    await remove_leftover_relays(run_dir)
+    bystander.terminate()
+    assert await bystander.wait() == -signal.SIGTERM
+    assert list(run_dir.iterdir()) == []
