@@ -28,13 +28,24 @@ from pyswarm.gateway.docker_json.views import Json, extras, head, plain
 def _task_template(spec: ServiceSpec) -> Json:
     template = spec.task_template
     view = plain(template)
-    view["ContainerSpec"] = {"Image": "", **view.get("ContainerSpec", {}), **_references(template.container_spec)}
+    view["ContainerSpec"] = _container(template.container_spec, view.get("ContainerSpec", {}))
     view["Resources"] = {"Limits": {}, "Reservations": {}, **view.get("Resources", {})}
     view["RestartPolicy"] = {"Condition": template.restart_policy.condition, **view.get("RestartPolicy", {})}
     view["ForceUpdate"] = template.force_update
     view["Runtime"] = template.runtime or "container"
     # Clients read its fields without checking whether it exists.
     view["Placement"] = plain(template.placement)
+    return view
+
+
+def _container(spec: ContainerSpec, plain_view: Json) -> Json:
+    """Returns a container's spec with the defaults that Docker shows too, as tools compare them with what they
+    have sent."""
+    view = {"Image": "", **plain_view, **_references(spec), "Isolation": "default"}
+    if spec.ulimits:
+        view["Ulimits"] = [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in spec.ulimits]
+    if "Privileges" in view:
+        view["Privileges"] = {"NoNewPrivileges": False, **view["Privileges"]}
     return view
 
 
@@ -105,7 +116,6 @@ def service_spec(spec: ServiceSpec, defaults: bool = False) -> Json:
     if defaults:
         template = view["TaskTemplate"]
         template["ContainerSpec"].setdefault("StopGracePeriod", 10 * SECOND_NS)
-        template["ContainerSpec"]["Isolation"] = "default"
         template["RestartPolicy"].setdefault("Delay", 5 * SECOND_NS)
         template["RestartPolicy"].setdefault("MaxAttempts", 0)
     return view | extras(replace(spec.pyswarm, image_key="", image_rebuilt=False, build_architecture=""))

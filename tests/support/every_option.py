@@ -68,7 +68,10 @@ def every_option(network_id: str, secret_id: str, config_id: str) -> list[Json]:
     sidecar["TaskTemplate"] |= {"Networks": [{"Target": "none"}], "Pyswarm": {"NetworkService": "shop_web"}}
     agent = _small_service("shop_agent", {"Global": {}})
     agent["TaskTemplate"]["Pyswarm"] = {"Privileged": True}
-    agent["TaskTemplate"]["ContainerSpec"]["Privileges"] = {"SELinuxContext": {"Disable": True}}
+    agent["TaskTemplate"]["ContainerSpec"]["Privileges"] = {
+        "SELinuxContext": {"Disable": True},
+        "NoNewPrivileges": False,
+    }
     agent["EndpointSpec"] = {"Mode": "dnsrr"}
     migrate = _small_service("shop_migrate", {"ReplicatedJob": {"MaxConcurrent": 2, "TotalCompletions": 4}})
     migrate["TaskTemplate"]["Pyswarm"] = {"AwaitAttach": True}
@@ -126,8 +129,9 @@ def _container(secret_id: str, config_id: str) -> Json:
         "CapabilityAdd": ["CAP_SYS_TIME", "CAP_NET_ADMIN"],
         "CapabilityDrop": ["CAP_MKNOD"],
         "Sysctls": {"net.core.somaxconn": "9"},
-        "Ulimits": [{"Name": "nproc", "Soft": 9, "Hard": 10}, {"Name": "nofile", "Soft": 64, "Hard": 128}],
+        "Ulimits": [{"Name": "nproc", "Soft": 9, "Hard": 10}, {"Name": "core", "Soft": 0, "Hard": 0}],
         "OomScoreAdj": 100,
+        "Isolation": "default",
         "Privileges": {
             "NoNewPrivileges": True,
             "Seccomp": {

@@ -141,6 +141,7 @@ async def test_services_can_use_secrets_and_configs(api: Api) -> None:
     target = {"Name": "tok", "UID": "0", "GID": "0", "Mode": 292}
     container = {
         "Image": "busybox:latest",
+        "Isolation": "default",
         "Secrets": [{"File": target, "SecretID": secret_id, "SecretName": "tok"}],
         "Configs": [{"File": {**target, "Name": "/c"}, "ConfigID": config_id, "ConfigName": "conf"}],
     }

@@ -101,7 +101,7 @@ def test_a_task_is_shown_with_its_networks_and_addresses() -> None:
     assert (view["Slot"], view["NodeID"], view["DesiredState"]) == (2, "h", "shutdown")
     assert view["Status"]["ContainerStatus"] == {"ContainerID": "c", "PID": 0, "ExitCode": 1}
     assert view["Status"]["Err"] == "task: non-zero exit (1)"
-    assert view["Spec"]["ContainerSpec"] == {"Image": ""}
+    assert view["Spec"]["ContainerSpec"] == {"Image": "", "Isolation": "default"}
     (attachment,) = view["NetworksAttachments"]
     assert attachment["Addresses"] == ["10.0.1.3/24"]
     assert attachment["Network"]["Spec"]["Name"] == "app"
