@@ -15,6 +15,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
+from pyswarm.manager.access.port_room import PortRoom
 from pyswarm.manager.ca.service import CAServicer
 from pyswarm.manager.cluster.locking.disklock import DiskLock
 from pyswarm.manager.cluster.locking.hostidentity import HostIdentity
@@ -295,7 +296,8 @@ class Manager:
             clock=self._clock,
         )
         budgets = CallBudgetInterceptor(self._clock, self._collectors)
-        server = grpc.aio.server(interceptors=(self._calls, interceptor, budgets), options=SERVER_OPTIONS)
+        room = PortRoom(self._clock)
+        server = grpc.aio.server(interceptors=(room, self._calls, interceptor, budgets), options=SERVER_OPTIONS)
         status = StatusCollector(
             self._store,
             raft,
@@ -364,6 +366,7 @@ class Manager:
             raise Unavailable(f"cannot listen on {self._config.listen}: the port is in use") from exc
         await server.start()
         self._server = server
+        self._owner.spawn(room.run(int(port)), "port-room")
         join_server = JoinServer(identity=self._identity, store=self._store, raft=raft, clock=self._clock)
         await join_server.start(host, int(port) + 1)
         self._join_server = join_server

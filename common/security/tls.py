@@ -32,6 +32,8 @@ MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 #: Requests are decoded on the managers' event loops, so a large one could stop a leader for long. The largest that
 #: are needed are Raft's, with one change of 2 MiB, and a service's spec.
 MAX_REQUEST_BYTES = 4 * 1024 * 1024
+#: Several for each of 4094 hosts, and half of the open files that the manager may have.
+MAX_SERVER_CONNECTIONS = 32_768
 
 CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -60,8 +62,7 @@ SERVER_OPTIONS: tuple[tuple[str, Any], ...] = (
     ("grpc.so_reuseport", 0),
     # Anybody can connect. gRPC would wait two minutes for a certificate, with any number of connections.
     ("grpc.server_handshake_timeout_ms", 10_000),
-    # Several for each of 4094 hosts, and half of the open files that the manager may have.
-    ("grpc.max_allowed_incoming_connections", 32_768),
+    ("grpc.max_allowed_incoming_connections", MAX_SERVER_CONNECTIONS),
 )
 
 
