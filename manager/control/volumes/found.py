@@ -47,6 +47,8 @@ def adopt_found(tx: Transaction, node_id: str, name: str, labels: Mapping[str, s
     elif not volumes_named(tx.view, name):
         spec = VolumeSpec(name=name, labels=dict(labels))
         tx.create(Volume(id=volume_id(node_id, name), node_id=node_id, spec=spec, uid=new_id(), has_data=True))
+    elif here is not None and not here.claims and len(volumes_named(tx.view, name)) == 1:
+        pass  # It has been chosen already. The request is sent again if an election costs its answer.
     else:
         raise InvalidArgument(
             "name the service that is to use it, as in "

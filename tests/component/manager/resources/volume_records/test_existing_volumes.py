@@ -10,7 +10,7 @@ from support.volume_hosts import SERVICE, running
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import ContainerSpec, ServiceSpec, Task, TaskSpec
-from pyswarm.common.types.container import Mount
+from pyswarm.common.types.container import Mount, VolumeOptions
 from pyswarm.common.types.service import Placement
 from pyswarm.common.types.volume import ImageMount
 from pyswarm.manager.control.volumes.existing import record_existing
@@ -21,7 +21,8 @@ PROJECT = {**STACK, PROJECT_LABEL: "shop"}
 
 
 def spec(name: str, labels: dict[str, str], *constraints: str) -> ServiceSpec:
-    container = ContainerSpec(image="db", mounts=(Mount(type="volume", source="shop_data", target="/data"),))
+    mount = Mount(type="volume", source="shop_data", target="/data", volume_options=VolumeOptions(labels=STACK))
+    container = ContainerSpec(image="db", mounts=(mount,))
     template = TaskSpec(container_spec=container, placement=Placement(constraints=constraints))
     return ServiceSpec(name=name, labels=labels, task_template=template)
 
@@ -73,6 +74,15 @@ async def test_a_constraint_or_an_adoption_chooses_among_several(by_constraint: 
             await cluster.client(0).adopt_volume("shop_data", "h3", "")
         wanted = spec("shop_db", PROJECT, *["node.hostname==h3"] * by_constraint)
         assert (await hosts_of(cluster, wanted))[0] == ["h3"]
+
+
+async def test_an_adoption_without_a_slot_may_be_repeated() -> None:
+    async with running(1) as (cluster, (host,)):
+        host.has("shop_data")
+        await cluster.client(0).adopt_volume("shop_data", "h1", "")
+        (adopted,) = cluster.store.view.volumes.values()
+        await cluster.client(0).adopt_volume("shop_data", "h1", "")
+        assert [volume.uid for volume in cluster.store.view.volumes.values()] == [adopted.uid]
 
 
 async def test_a_stack_is_warned_of_several_volumes_and_of_silent_hosts() -> None:
