@@ -24,6 +24,7 @@ from pyswarm.cli.api.http import (
     TooLarge,
     WriteBody,
 )
+from pyswarm.cli.api.resend import Change, CheckOf, Resender
 from pyswarm.cli.api.unsupported import is_swarm_too_old, is_unknown_route
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm, Unsupported
 from pyswarm.cli.shared.interruption import CHANGES
@@ -53,6 +54,7 @@ _NOT_SERVING = (Leaderless.code, NotAManager.code, SwarmLocked.code)
 #: After this time without an answer, the manager of a context is pinged before it is sent a change.
 _IDLE_S = 2.0
 _MAX_FAILOVERS = 2
+_UNAVAILABLE = 503
 
 
 class Client:
@@ -62,7 +64,8 @@ class Client:
     plain Docker Engine would make the change in its own swarm. Most commands have read something by then; the
     others send a ping first.
 
-    With a context, a read that fails is sent to another manager. A change is sent once.
+    With a context, a read that fails is sent to another manager. A change is sent once, unless the command
+    has called ``resend_with``.
     """
 
     def __init__(self, host: Host | str, timeout_s: float = _TIMEOUT_S) -> None:
@@ -77,6 +80,18 @@ class Client:
         self._answered_at_s = 0.0
         #: The last connection through a context, which knows its manager.
         self._link: Link | None = None
+        self._resender: Resender | None = None
+
+    def resend_with(self, check_of: CheckOf) -> None:
+        """From now on, sends requests again that an election or a restart has left without an answer."""
+        if self._resender is None:
+            self._resender = Resender(check_of, has_answered=self._known is not None)
+
+    def another(self, timeout_s: float = _TIMEOUT_S) -> Client:
+        """Returns a client with a connection of its own, which sends requests again if this client does."""
+        other = Client(self.host, timeout_s)
+        other._resender = self._resender
+        return other
 
     def _open(self, timeout_s: float) -> Stream:
         if self.host.failover is None:
@@ -113,29 +128,46 @@ class Client:
         """Sends a request; returns the answer's decoded JSON, or None without a body. A ``body`` of bytes is sent
         unchanged. With ``newest_api``, the request names no version of the API, which means the engine's newest.
         Raises NoDaemon and DaemonError, which is Unsupported if the swarm's release is too old."""
-        url = (path if newest_api else f"/v{API_VERSION}{path}") + (f"?{urlencode(query)}" if query else "")
+        pairs = list(query.items() if isinstance(query, dict) else query or ())
+        prefix = "" if newest_api else f"/v{API_VERSION}"
         raw = isinstance(body, bytes)
         kind = "application/octet-stream" if raw else "application/json"
         headers = {"Content-Type": kind} if body is not None else {}
         if registry_auth:
             headers["X-Registry-Auth"] = registry_auth
         data = body if raw or body is None else json.dumps(body).encode()
+
+        def send(sent_query: list[tuple[str, str]]) -> Any:
+            url = prefix + path + (f"?{urlencode(sent_query)}" if sent_query else "")
+            if method == "GET":
+                return self._decoded(*self._exchange(method, url, data, headers))
+            return self._send_change(path, lambda: self._exchange(method, url, data, headers))
+
         if method == "GET":
-            return self._read(lambda: self._decoded(*self._exchange(method, url, data, headers)))
+            return self._read(lambda: send(pairs))
+        if self._resender is None:
+            return send(pairs)
+        change = Change(method, path, pairs, body)
+        return self._resender.change(change, lambda sent: send(sent.query), self._resender.check_of(self, change))
+
+    def _send_change(self, path: str, exchange: Callable[[], tuple[Reply, bytes]]) -> Any:
+        """Sends a request other than a ``GET`` once, and returns the answer's decoded JSON."""
         self._make_sure()
         if not path.startswith(_NOT_THE_SWARMS):
             self.host.announce()
         if path.startswith(_QUESTIONS) or (path.startswith(_PROJECTS) and path.endswith("/lock")):
-            return self._decoded(*self._exchange(method, url, data, headers))
+            return self._decoded(*exchange())
         CHANGES.began()
         try:
-            answer = self._exchange(method, url, data, headers)
+            answer = exchange()
         except NoDaemon as exc:
             if self.host.failover is None:
                 raise
             text = "The change may or may not have been made: check before repeating it"
             raise type(exc)(f"{str(exc).rstrip('.')}. {text}") from exc
-        CHANGES.ended()
+        # An answer that leaves the outcome open is followed by a further attempt, which ends the change.
+        if self._resender is None or answer[0].status != _UNAVAILABLE:
+            CHANGES.ended()
         value = self._decoded(*answer)
         if path.startswith(_NEW_SWARM):
             self.host.forget_swarm()
@@ -145,7 +177,13 @@ class Client:
         return value
 
     def _read(self, ask: Callable[[], T]) -> T:
-        """Returns what ``ask`` does, which only reads. If the manager fails, another one is asked."""
+        """Returns what ``ask`` does, which only reads."""
+        if self._resender is None:
+            return self._read_from_any_manager(ask)
+        return self._resender.read(lambda: self._read_from_any_manager(ask))
+
+    def _read_from_any_manager(self, ask: Callable[[], T]) -> T:
+        """Returns what ``ask`` does. If the manager of a context fails, another one is asked."""
         if self.host.failover is None:
             return ask()
         failovers = 0
@@ -169,7 +207,8 @@ class Client:
         each answer, this asks before every change."""
         is_idle = self.host.failover is not None and time.monotonic() - self._answered_at_s > _IDLE_S
         if self._known is None or self._connection.sock is not self._known or is_idle:
-            self.head("/_ping", {})
+            # An answer to a ping does not end an outage of the managers, so the resender does not see it.
+            self._read_from_any_manager(lambda: self._decoded(*self._exchange("HEAD", f"/v{API_VERSION}/_ping")))
 
     def _exchange(
         self, method: str, url: str, data: bytes | None = None, headers: dict[str, str] | None = None
@@ -193,6 +232,8 @@ class Client:
         if not server.startswith("pyswarm/"):
             raise self._somebody_else(server)
         self._known, self._answered_at_s = self._connection.sock, time.monotonic()
+        if self._resender is not None:
+            self._resender.has_answered = True
         try:
             value = json.loads(text) if text.strip() else None
         except ValueError as exc:
@@ -392,4 +433,7 @@ class Client:
         """All objects of ``kind`` that match ``filters``."""
         if filters:
             query["filters"] = json.dumps({name: dict.fromkeys(values, True) for name, values in filters.items()})
+        if kind == "networks" and self._resender is not None:
+            # Without a leader the daemon would list only its host's networks, instead of failing.
+            query["whole"] = "1"
         return list(self.get(f"/{kind}", **query) or [])

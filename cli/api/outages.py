@@ -1,7 +1,9 @@
-"""Lets commands that wait for something go on waiting while managers elect a leader or the daemon restarts."""
+"""Lets commands go on while the managers elect a leader or the daemon restarts."""
 
 import time
 from collections.abc import Callable
+from contextvars import ContextVar
+from http import HTTPStatus
 from typing import TypeVar
 
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
@@ -9,26 +11,44 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 T = TypeVar("T")
 #: An election takes seconds, and a restart of the daemon hardly more.
 RETRY_TIMEOUT_S = 30.0
-_POLL_S = 0.5
+POLL_S = 0.5
+NO_ANSWER, ANSWERS_AGAIN = "no answer, trying again", "answers again"
+#: Whether ``asked_again`` is running. The client then leaves the waiting to that function, whose caller shows it.
+IS_ASKING_AGAIN: ContextVar[bool] = ContextVar("is_asking_again", default=False)
 
 
 def asked_again(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
     """Returns what ``ask`` does, which must only read. While nobody answers it is called again, for some time;
     ``tell`` gets a text when that begins and when it ends."""
+    token = IS_ASKING_AGAIN.set(True)
+    try:
+        return _ask_until_answered(ask, tell)
+    finally:
+        IS_ASKING_AGAIN.reset(token)
+
+
+def _ask_until_answered(ask: Callable[[], T], tell: Callable[[str], None]) -> T:
     until_s = 0.0
     while True:
         try:
             answer = ask()
         except CliError as exc:
-            if not (isinstance(exc, NoDaemon) or (isinstance(exc, DaemonError) and exc.status == 503)):
+            if not is_unanswered(exc):
                 raise
             if not until_s:
                 until_s = time.monotonic() + RETRY_TIMEOUT_S
-                tell("no answer, trying again")
+                tell(NO_ANSWER)
             elif time.monotonic() > until_s:
                 raise
-            time.sleep(_POLL_S)
+            time.sleep(POLL_S)
         else:
             if until_s:
-                tell("answers again")
+                tell(ANSWERS_AGAIN)
             return answer
+
+
+def is_unanswered(error: CliError) -> bool:
+    """Returns whether the daemon could not be reached, or could not reach whoever has to answer."""
+    if isinstance(error, DaemonError):
+        return error.status == HTTPStatus.SERVICE_UNAVAILABLE
+    return isinstance(error, NoDaemon)

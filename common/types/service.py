@@ -354,7 +354,7 @@ class ServiceStop(Object, frozen=True):
 class Service(Object, frozen=True):
     """A service as stored. ``spec_version`` grows with each change of the spec, including rollbacks, except for
     changes that do not affect an update; ``spec_after`` is the last version of the service that had another
-    spec."""
+    spec, or after which an update has run a job again."""
 
     id: str
     version: Version = Version()

@@ -15,7 +15,7 @@ from pyswarm.common.docker.foreign import (
     foreign_network,
 )
 from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
-from pyswarm.common.errors import PyswarmError
+from pyswarm.common.errors import Leaderless, OutcomeUnknown, PyswarmError
 from pyswarm.common.nodes.control import NodeInfo
 from pyswarm.common.types import Node, User
 from pyswarm.gateway.auth.rights import USER, RoleRefused, may_use_engine
@@ -79,6 +79,8 @@ async def _contents(backend: Backend, info: NodeInfo, node: Node) -> ForeignHost
             networks=tuple(filter(None, map(foreign_network, networks))),
         )
         return msgspec.convert(msgspec.to_builtins(found), ForeignHost)
+    except (Leaderless, OutcomeUnknown):
+        raise  # An election says nothing about the host, and the client asks again.
     except PyswarmError as exc:
         return replace(host, error=str(exc))
     except (msgspec.MsgspecError, AttributeError, KeyError, TypeError):

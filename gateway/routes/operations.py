@@ -22,6 +22,7 @@ def operation_json(op: Operation, progress: Progress | None = None) -> dict[str,
         "Kind": op.spec.kind,
         "Name": op.spec.name,
         "Labels": op.spec.labels,
+        "IsForDeployment": op.spec.is_for_deployment,
         "State": op.state.value,
         "Step": op.step,
         "Progress": {

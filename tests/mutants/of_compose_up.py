@@ -4,6 +4,7 @@ from safeguard import Mutant, safeguard
 
 _UP = "component/cli/deploy/test_compose_up.py"
 _VERBS = "component/cli/deploy/test_compose_verbs.py"
+_ELECTIONS = "component/cli/deploy/test_elections.py"
 _HEALTH = "unit/cli/deploy/test_health.py"
 
 MUTANTS: tuple[Mutant, ...] = (
@@ -78,5 +79,21 @@ MUTANTS: tuple[Mutant, ...] = (
         "callers_view(view).services.find(ref).id",
         "ref",
         f"{_VERBS}::test_users_act_only_on_their_own_stacks",
+    ),
+    safeguard(
+        "resent-update-runs-job-again",
+        "the leader refuses a second copy of an update that has run a job",
+        "_is_updated",
+        " or changed.spec_version != current.spec_version",
+        "",
+        f"{_ELECTIONS}::test_a_change_that_is_stored_after_the_client_has_looked_is_made_once",
+    ),
+    safeguard(
+        "any-update-counts-as-ours",
+        "an update whose answer was lost counts as stored only if the service has its spec",
+        "ServiceUpdate.after_refusal",
+        "any(_is_same(self._client, stored, sent) for stored in _specs_given(service))",
+        "True",
+        f"{_ELECTIONS}::test_the_change_of_another_user_is_not_taken_for_the_lost_one",
     ),
 )

@@ -18,7 +18,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "remote-changes-are-silent",
         "a command that changes a remote swarm names it",
-        "Client.request",
+        "Client._send_change",
         "            self.host.announce()\n",
         "            pass\n",
         f"{_TLS}::test_an_operator_deploys_and_removes_a_stack_and_is_told_which_swarm_changes",
@@ -34,9 +34,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "changes-fail-over",
         "a change that may have arrived is not sent to another manager",
-        "Client.request",
-        "            answer = self._exchange(method, url, data, headers)\n",
-        "            answer = self._read(lambda: self._exchange(method, url, data, headers))\n",
+        "Client._send_change",
+        "            answer = exchange()\n",
+        "            answer = self._read(exchange)\n",
         f"{_FAILOVER}::test_a_change_whose_answer_is_lost_is_not_sent_again",
     ),
     safeguard(

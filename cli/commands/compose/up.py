@@ -77,6 +77,7 @@ def up(
     **options: Any,
 ) -> None:
     """Create or update a project's services, and wait until they are healthy."""
+    from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.image_copies import wait_for_copies
     from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
@@ -96,6 +97,7 @@ def up(
         raise UsageError("--move-in keeps the images that run: use --build afterwards")
     if send and (move_in or keep_live):
         raise UsageError("--send needs a path that is live already: use it in a further 'up'")
+    outlast_elections(client)
     waits, bare_command = wait or move_in or bool(keep_live) or not detach, typed_up()
     locked = _locked_selection(client, options, bare_command, keep_live, move_in=move_in, asks=not yes)
     with locked as (selection, lock):

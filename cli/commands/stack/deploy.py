@@ -52,12 +52,14 @@ def deploy(
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.convert.contents import read_contents
     from pyswarm.cli.composefile.convert.host import check_policy, needs
+    from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.stack.files import read_stack
 
     loaded, wanted = read_stack(stack, files)
     contents = [StackFile.of(*content) for content in read_contents(wanted, loaded.files)]
     images = {image_of(spec) for spec in wanted.services}
     auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
+    outlast_elections(client)
     deployment = Deployment(client, stack)
     if (needed := needs(loaded.config)) and (allowed := allowed_by_policy(client)) is not None:
         check_policy(needed, loaded.files, allowed)

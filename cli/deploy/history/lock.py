@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.deploy.elections.checks import outlast_elections
 from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import note
 from pyswarm.common.ids import new_id
@@ -44,7 +44,8 @@ def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
 ) -> Iterator[Lock]:
     """Waits for the lock, and holds it. With ``may_change_nothing``, it is stored only once it is renewed or a
-    deployment begins."""
+    deployment begins. From here on, the client outlasts elections."""
+    outlast_elections(client)
     path = project_path(project, "lock")
     query = {"token": new_id(), "command": command, "client": machine_name()}
     if (granted := _acquire(client, path, {**query, "store": str(int(not may_change_nothing))})) is None:
@@ -81,7 +82,7 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
         if holder != shown:
             note(f"Waiting for {holder}")
         time.sleep(_POLL_S)
-        answer, shown = asked_again(ask, lambda text: note(f"manager: {text}")), holder
+        answer, shown = ask(), holder
     return answer
 
 

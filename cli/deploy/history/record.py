@@ -42,7 +42,7 @@ class Recorder:
         if self._lock.token:
             path = project_path(self._lock.project, "deployments")
             body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
-            repeated(lambda: self._client.post(path, body, token=self._lock.token))
+            self._client.post(path, body, token=self._lock.token)
             self._has_begun = True
 
     @contextmanager
@@ -68,7 +68,7 @@ class Recorder:
     def _finish(self, state: str) -> None:
         if self._has_begun:
             try:
-                repeated(lambda: self._send(state))
+                self._send(state)
             except CliError as exc:
                 warn(None, [f"the history does not show how this deployment has ended: {exc}"])
 

@@ -6,8 +6,7 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.history.lock import Lock, project_path
-from pyswarm.cli.deploy.history.record import repeated
-from pyswarm.cli.deploy.snapshot import poll_snapshot
+from pyswarm.cli.deploy.snapshot import take_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, difference_line, differences
 from pyswarm.cli.deploy.stopping import start_services
 from pyswarm.cli.shared.output import emit_lines, warn
@@ -51,12 +50,8 @@ def apply(client: Client, lock: Lock, plan: RollbackPlan, *, with_data: bool) ->
     emit_lines(f"Removing service {name}" for name in plan.removed_first)
     emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
     _send(client, lock, number=str(plan.number), data=str(int(with_data)))
-
-    def start() -> None:
-        now = poll_snapshot(client, lock.project)
-        start_services(client, now, [n for n in plan.running if n in now.services and is_stopped(now.services[n])])
-
-    repeated(start)
+    now = take_snapshot(client, lock.project)
+    start_services(client, now, [n for n in plan.running if n in now.services and is_stopped(now.services[n])])
 
 
 def remove_added(client: Client, lock: Lock, plan: RollbackPlan) -> None:
@@ -68,4 +63,4 @@ def remove_added(client: Client, lock: Lock, plan: RollbackPlan) -> None:
 
 def _send(client: Client, lock: Lock, **query: str) -> None:
     path = project_path(lock.project, "rollback")
-    warn(repeated(lambda: client.request("POST", path, {"token": lock.token, **query})))
+    warn(client.request("POST", path, {"token": lock.token, **query}))

@@ -36,7 +36,7 @@ def _try_backup(client: Client, project: str) -> list[str]:
     leave out large data, such as a media library."""
     until_s = time.monotonic() + MAX_WAIT_S
     answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
-    if not answer.get("Parts") and not answer.get("LeftOut"):
+    if not any(answer.get(key) for key in ("Parts", "LeftOut", "Operations")):
         try:
             answer = ask(client, project, "first-backup", None, until_s)
         except Unsupported:

@@ -2,11 +2,9 @@
 
 import time
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.plan import Plan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
 from pyswarm.cli.shared.errors import CliError, DaemonError
@@ -47,7 +45,9 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
         _warn_not_made(f"the {running} is still in progress", parts)
     if not begun:
         return ()
-    emit(escaped(f"Backing up {abridged([part['Volume'] for part in parts], _MAX_NAMED)}"))
+    # The parts are not known if an election has cost the answer.
+    volumes = abridged([part["Volume"] for part in parts], _MAX_NAMED) if parts else "the data"
+    emit(escaped(f"Backing up {volumes}"))
     captured: list[Any] = []
     reason = "the command was interrupted"
     try:
@@ -58,7 +58,7 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
         # A capture that went on would show the data of the new release, or a part of it.
         for operation_id in begun if reason else ():
             with suppress(DaemonError):
-                repeated(partial(client.post, f"/pyswarm/operations/{operation_id}/cancel"))
+                client.post(f"/pyswarm/operations/{operation_id}/cancel")
     if reason:
         _warn_not_made(reason, parts)
         return ()
@@ -72,7 +72,7 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
 def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
     """The operations, or else why the data was not captured."""
     while True:
-        found = [repeated(partial(operation, client, operation_id)) for operation_id in operation_ids]
+        found = [operation(client, operation_id) for operation_id in operation_ids]
         for each in found:
             if each["State"] not in ("running", "completed"):
                 return [], each["Error"] or "it was cancelled"
@@ -84,5 +84,5 @@ def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple
 
 
 def _warn_not_made(reason: str, parts: list[Any], what: str = "backup") -> None:
-    newest = abridged([newest_backup(part) for part in parts], _MAX_NAMED)
-    warn(None, [escaped(f"no {what} is made before this deployment: {reason}; {newest}")])
+    newest = f"; {abridged([newest_backup(part) for part in parts], _MAX_NAMED)}" if parts else ""
+    warn(None, [escaped(f"no {what} is made before this deployment: {reason}{newest}")])

@@ -3,19 +3,22 @@
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 from io import BufferedReader
 from pathlib import Path
-from threading import Thread
+from threading import Event, Thread
 from typing import Any, cast
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.outages import is_unanswered
 from pyswarm.cli.shared.compression import CannotDecompress, Decompressed
 from pyswarm.cli.shared.errors import CliError, DaemonError, Detached, NoDaemon, UsageError
+from pyswarm.cli.shared.output import note
 from pyswarm.cli.tasks.progress.operation import follow
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.volumes.archive import TRUNCATED, Checksum
 
+_UPLOAD_ATTEMPTS = 3
 _PIECE_BYTES = 256 * 1024
 _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 
@@ -102,6 +105,20 @@ def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> 
         raise CliError(TRUNCATED)
 
 
+class TransferCutOff(CliError):
+    """An operation has failed, and its archive's way through the managers was interrupted, as by an election."""
+
+
+def again_if_cut_off(begin_and_upload: Callable[[], None]) -> None:
+    """Begins an operation again if its upload was cut off. An upload cannot be continued."""
+    for _ in range(_UPLOAD_ATTEMPTS - 1):
+        try:
+            return begin_and_upload()
+        except TransferCutOff as exc:
+            note(f"Trying again, as {exc}")
+    return begin_and_upload()
+
+
 def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], bytes]) -> Any:
     """Sends the archive of a restore or a sync, whose ``start`` was read. Returns the finished operation."""
 
@@ -119,14 +136,15 @@ def _while_following(
 ) -> Any:
     """The operation says whether the transfer has succeeded, and why not, unless the reason is on this host."""
     errors: list[CliError] = []
+    was_cut_off = Event()
 
     def run() -> None:
         with closing(Client(client.host)) as other:
             try:
-                with suppress(DaemonError, NoDaemon):
-                    transfer(
-                        other, f"/pyswarm/operations/{operation['ID']}/archive", {"node": operation["NodeID"]}
-                    )
+                transfer(other, f"/pyswarm/operations/{operation['ID']}/archive", {"node": operation["NodeID"]})
+            except (DaemonError, NoDaemon) as exc:
+                if is_unanswered(exc):
+                    was_cut_off.set()
             except CliError as exc:
                 errors.append(exc)
 
@@ -138,9 +156,12 @@ def _while_following(
     except Detached:
         client.post(f"/pyswarm/operations/{operation['ID']}/cancel")
         raise CliError(f"the {operation['Kind']} was cancelled: it cannot continue without this command") from None
-    except CliError:
+    except (DaemonError, NoDaemon):
         if not errors:
             raise
+    except CliError as exc:
+        if not errors:
+            raise (TransferCutOff(str(exc)) if was_cut_off.is_set() else exc) from None
     if errors:
         raise errors[0]
     return finished

@@ -6,7 +6,7 @@ from __future__ import annotations
 import enum
 from collections import Counter
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.deploy.snapshot import Snapshot
@@ -93,6 +93,10 @@ class ProjectHealth:
         stops = any(_is_stopping(task, snapshot) for tasks in snapshot.tasks.values() for task in tasks)
         if stops or self.in_phase(Phase.STARTING) or self.in_phase(Phase.RESTARTING):
             self._moved_at = now
+
+    def note_outage(self, duration_s: float) -> None:
+        """Takes a time without a leader, in which no task could move, off the time that services are blocked."""
+        self._moved_at += timedelta(seconds=duration_s)
 
     def in_phase(self, phase: Phase) -> list[str]:
         """The names of the services in that phase."""

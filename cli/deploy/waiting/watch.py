@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
 
 _POLL_S = 0.5
+#: An answer that takes this long has waited for an election.
+_OUTAGE_S = 3.0
 #: Most tasks start within this time. Meanwhile ``wait_for`` asks more often, and prints nothing.
 _QUIET_S, _SHORT_POLL_S = 3.0, 0.1
 _LOG_LINES = 20
@@ -51,7 +53,11 @@ def wait_until_up(
     health, began_s = ProjectHealth(names, before, datetime.now(UTC)), time.monotonic()
 
     def poll() -> Snapshot:
-        return asked_again(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
+        asked_s = time.monotonic()
+        found = asked_again(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
+        if (waited_s := time.monotonic() - asked_s) >= _OUTAGE_S:
+            health.note_outage(waited_s)
+        return found
 
     try:
         was_stopped = any(map(is_stopped, before.services.values()))

@@ -100,7 +100,7 @@ class Transaction:
             _check_task(current, obj)
         if name_of(obj) != name_of(current):
             self._check_name(obj)
-        if isinstance(obj, Node | Service) and isinstance(current, Node | Service) and obj.spec != current.spec:
+        if isinstance(obj, Node | Service) and isinstance(current, Node | Service) and _is_updated(current, obj):
             obj = msgspec.structs.replace(obj, spec_after=current.version.index)
         stamped = _stamp(obj, obj.version, created_at=current.created_at, updated_at=self._now)
         table.stage(obj.id, stamped)
@@ -163,6 +163,14 @@ class Transaction:
 
 def _deletes_node(change: ObjectChange) -> bool:
     return change.kind == "node" and change.op == "delete"
+
+
+def _is_updated(current: Node | Service, changed: Node | Service) -> bool:
+    """Returns whether a change outdates the versions that clients have read. An update runs a job also with the
+    same spec, and a client that sends the request again after an election must not run the job twice."""
+    if isinstance(current, Service) and isinstance(changed, Service) and changed.spec.mode.is_job:
+        return changed.spec != current.spec or changed.spec_version != current.spec_version
+    return changed.spec != current.spec
 
 
 def _check_task(old: Task, new: Task) -> None:

@@ -106,7 +106,7 @@ class OldProject:
                 list(pool.map(self._stop_container, group))
 
     def _stop_container(self, container: OldContainer) -> None:
-        with closing(Client(self._client.host, _STOP_TIMEOUT_S)) as patient_client:
+        with closing(self._client.another(_STOP_TIMEOUT_S)) as patient_client:
             NodeEngine(patient_client, self._move.node_id).post(f"/containers/{container.id}/stop")
 
     def restore(self) -> None:

@@ -41,7 +41,7 @@ def container_files(client: Client, node_id: str, container_id: str, top: str) -
     """Likewise. The rest of a tree that is too large is not fetched."""
     files: Files = {}
     size_bytes = 0
-    with closing(Client(client.host)) as own:
+    with closing(client.another()) as own:
         try:
             reply = NodeEngine(own, node_id).stream(f"/containers/{container_id}/archive", path=top)
             stream = _Stream(lambda most_bytes: own.received(lambda: reply.read_some(most_bytes)))

@@ -41,7 +41,7 @@ def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> Ima
 def container_paths(client: Client, container_id: str) -> ImagePaths | None:
     """Those of a task's image, which the manager may lack, or know under another name since a build. None if its
     host does not answer, and for users who are no admins."""
-    with closing(Client(client.host, _CONTAINER_LIMIT_S)) as own:
+    with closing(client.another(_CONTAINER_LIMIT_S)) as own:
         try:
             config = own.get(f"/containers/{container_id}/json")["Config"]
         except (DaemonError, NoAnswer):

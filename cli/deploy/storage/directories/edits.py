@@ -19,6 +19,7 @@ from pyswarm.cli.deploy.storage.directories import baseline as rules
 from pyswarm.cli.deploy.storage.directories.baseline import Baseline, Decision
 from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
+from pyswarm.cli.deploy.storage.transfer import TransferCutOff
 from pyswarm.cli.parsing.typed_command import typed_compose, typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit, warn
@@ -139,10 +140,13 @@ class Editor:
     def apply(self, edits: Edits) -> None:
         """Stores the baseline, and sends the files. The operation restarts the tasks that use the volume."""
         directory = edits.directory
-        for _ in range(_ATTEMPTS):
+        for attempt in range(1, _ATTEMPTS + 1):
             try:
                 if self._is_applied(edits):
                     return
+            except TransferCutOff:
+                if attempt == _ATTEMPTS:
+                    raise
             except DaemonError as exc:
                 if exc.code != UpdateOutOfSequence.code and not self._info(directory).operation_id:
                     raise failed(f"failed to update volume {directory.volume}", exc) from exc

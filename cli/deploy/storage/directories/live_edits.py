@@ -8,6 +8,7 @@ import base64
 import os
 import posixpath
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -22,6 +23,7 @@ from pyswarm.cli.deploy.storage.directories import live_baseline as rules
 from pyswarm.cli.deploy.storage.directories.live_baseline import Edit, HostFile, LiveBaseline, LiveState, LocalFile
 from pyswarm.cli.deploy.storage.directories.live_copies import LiveCopy, has_files, read_files
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
+from pyswarm.cli.deploy.storage.transfer import again_if_cut_off
 from pyswarm.cli.parsing.typed_command import typed_path
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
@@ -97,7 +99,7 @@ def apply_live_edits(client: Client, edits: LiveEdits) -> None:
     if edits.state is None:
         return
     if edits.sent:
-        _send(client, edits, edits.state)
+        again_if_cut_off(partial(_send, client, edits, edits.state))
     _store_if_possible(client, edits.copy, rules.with_accepted(edits.state, edits.sent))
 
 

@@ -10,6 +10,7 @@ import tarfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -18,7 +19,7 @@ from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
 from pyswarm.cli.deploy.storage.placement.decide import Seed
-from pyswarm.cli.deploy.storage.transfer import upload
+from pyswarm.cli.deploy.storage.transfer import again_if_cut_off, upload
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
@@ -37,17 +38,23 @@ def seed_volumes(client: Client, project: str, seeds: list[Seed]) -> None:
     sizes = [_readable_bytes(seed.directory) for seed in seeds]
     if seeds:
         _await_interrupted(client, {seed.directory.volume for seed in seeds})
-    for (directory, host), size_bytes in zip(seeds, sizes, strict=True):
+    for seed, size_bytes in zip(seeds, sizes, strict=True):
+        directory, host = seed
         origin = f"{directory.portable} ({human_size(size_bytes)})"
         emit(f"Creating volume {directory.volume} on {host.name} from {origin}")
-        labels = {STACK_LABEL: project, SOURCE_LABEL: directory.portable, INNER_LABEL: json.dumps(directory.inner)}
-        try:
-            operation = client.post(
-                f"/pyswarm/volumes/{quote(directory.volume)}/restore", {}, node=host.id, labels=json.dumps(labels)
-            )
-        except DaemonError as exc:
-            raise failed(f"failed to create volume {directory.volume}", exc) from exc
-        upload_pieces(client, operation, archive(directory))
+        again_if_cut_off(partial(_seed_volume, client, project, seed))
+
+
+def _seed_volume(client: Client, project: str, seed: Seed) -> None:
+    directory, host = seed
+    labels = {STACK_LABEL: project, SOURCE_LABEL: directory.portable, INNER_LABEL: json.dumps(directory.inner)}
+    try:
+        operation = client.post(
+            f"/pyswarm/volumes/{quote(directory.volume)}/restore", {}, node=host.id, labels=json.dumps(labels)
+        )
+    except DaemonError as exc:
+        raise failed(f"failed to create volume {directory.volume}", exc) from exc
+    upload_pieces(client, operation, archive(directory))
 
 
 def upload_pieces(client: Client, operation: Any, pieces: Iterator[bytes]) -> Any:

@@ -14,7 +14,7 @@ from support.simulated.world import World, simulated_swarm
 
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.project_data import capture
-from pyswarm.cli.shared.errors import DaemonError, ReportedError
+from pyswarm.cli.shared.errors import ReportedError
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types import User
 from pyswarm.common.types.backup import Backup
@@ -408,21 +408,6 @@ def test_an_up_with_nothing_left_to_do_records_the_interrupted_one(world: World)
     assert history(world)[-1].number == 5
     ok(world, "compose", "rollback")
     assert image_of_web(world) == "web:3"
-
-
-def test_the_wait_for_the_capture_outlasts_an_election(world: World) -> None:
-    up(world)
-    write(world, 1)
-    errors, operation = [DaemonError(503, "no leader")], capture.operation
-
-    def answer(*args: Any) -> Any:
-        if errors:
-            raise errors.pop()
-        return operation(*args)
-
-    with mock.patch.object(capture, "operation", answer):
-        up(world, image="web:2")
-    assert len(history(world)[0].backups) == len(NAMES)
 
 
 def test_the_history_names_a_backup_only_if_all_its_parts_exist(world: World) -> None:

@@ -114,6 +114,13 @@ def test_a_pending_task_is_stuck_only_when_nothing_else_moves() -> None:
     assert (health.is_stuck(at(70)), health.is_stuck(at(76))) == (False, True)
 
 
+def test_a_pending_task_is_not_stuck_for_the_time_without_a_leader() -> None:
+    health, pending = ProjectHealth(["web"], snapshot(), START), task("web", "pending", Err="no suitable node")
+    health.note_outage(20)
+    phase(health, 21, pending)
+    assert (health.is_stuck(at(21)), health.is_stuck(at(36))) == (False, True)
+
+
 def test_a_task_on_a_node_that_is_down_or_a_paused_one_does_not_count() -> None:
     for running in (task("web", "running", node="h3"), task("web", "running", Message="paused")):
         assert phase(ProjectHealth(["web"], snapshot(running), START), 1, running) is Phase.BLOCKED

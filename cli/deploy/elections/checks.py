@@ -1,0 +1,51 @@
+"""The table of the changes that deployments make, each with the check that keeps it from being made twice.
+
+``cli/api/resend.py`` applies the checks. A change that is missing here ends its command if its outcome is unknown.
+"""
+
+import re
+from collections.abc import Callable
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.resend import Change, Check
+from pyswarm.cli.deploy.elections import objects, operations
+
+_NAME = "[^/]+"
+_ENGINE = f"(?:/pyswarm/nodes/{_NAME}/engine)?"
+
+
+def _harmless_twice(_client: Client, _change: Change) -> Check:
+    return Check()
+
+
+#: Patterns of a method and a path. The first match counts.
+_CHECKS: tuple[tuple[str, Callable[[Client, Change], Check]], ...] = (
+    ("DELETE .*", objects.Removal),
+    ("POST /(services|networks|secrets|configs)/create", objects.Creation),
+    (f"POST /services/{_NAME}/update", objects.ServiceUpdate),
+    (f"POST /(secrets|configs)/{_NAME}/update", objects.FileUpdate),
+    (f"POST /pyswarm/volumes/{_NAME}/baseline", objects.BaselineUpdate),
+    (f"POST /pyswarm/volumes/{_NAME}/(restore|sync)", operations.ArchiveUpload),
+    (f"POST /pyswarm/volumes/{_NAME}/update", operations.VolumeUpdate),
+    (f"POST /pyswarm/projects/{_NAME}/(backup|first-backup)", operations.ProjectBackup),
+    (f"POST /pyswarm/projects/{_NAME}/restore", operations.ProjectRestore),
+    # These only ask.
+    (f"POST /pyswarm/(stacks/{_NAME}|volumes/{_NAME}/compare)", _harmless_twice),
+    # The leader knows a repetition by the lock's token, or does only what is left to do.
+    (f"POST /pyswarm/projects/{_NAME}/(lock|deployments|deployments/finish|rollback)", _harmless_twice),
+    (f"POST /pyswarm/(services/{_NAME}/(start|stop)|operations/{_NAME}/cancel)", _harmless_twice),
+    (f"POST /pyswarm/(volumes/paths|volumes/{_NAME}/adopt|images/push|images/copies)", _harmless_twice),
+    (f"POST {_ENGINE}/(containers/{_NAME}/(start|stop|update)|images/.+/tag)", _harmless_twice),
+)
+
+
+def outlast_elections(client: Client) -> None:
+    """Has the client wait for a new leader, and continue with the request that was left without an answer."""
+    client.resend_with(_check_of)
+
+
+def _check_of(client: Client, change: Change) -> Check | None:
+    for pattern, make_check in _CHECKS:
+        if re.fullmatch(pattern, f"{change.method} {change.path}"):
+            return make_check(client, change)
+    return None

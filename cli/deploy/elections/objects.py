@@ -1,0 +1,157 @@
+"""Checks for the changes of services, networks, secrets, configs and baselines.
+
+The leader refuses a second creation for its name, and a second update for its version. So these changes are sent
+again, and the checks find out whether the first attempt or somebody else has caused the refusal.
+"""
+
+import base64
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.resend import Change, Check, Stored
+from pyswarm.cli.shared.errors import DaemonError
+from pyswarm.cli.specs.mode import is_job, mode_of
+from pyswarm.cli.specs.schedule import has_schedule
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.errors import UpdateOutOfSequence
+
+Spec = Mapping[str, Any]
+
+
+class _ObjectCheck(Check):
+    def __init__(self, client: Client, change: Change) -> None:
+        self._client, self._change = client, change
+
+    def _read_object(self) -> Any:
+        """Returns the object that an update is for."""
+        return self._client.get(self._change.path.removesuffix("/update"))
+
+    def _with_version_of(self, found: Any) -> Change:
+        query = {**dict(self._change.query), "version": str(found["Version"]["Index"])}
+        return self._change._replace(query=list(query.items()))
+
+
+class Removal(_ObjectCheck):
+    """An object that is gone has been removed."""
+
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | None:
+        return Stored() if was_resent and refusal.status == HTTPStatus.NOT_FOUND else None
+
+
+class Creation(_ObjectCheck):
+    """An object was created if it exists with the name and the labels that were sent, which include its stack. A
+    service must have the whole spec."""
+
+    def before_resend(self) -> Stored | None:
+        kind, sent = self._change.path.split("/")[1], self._change.body
+        for found in self._client.listed(kind, {"name": [sent["Name"]]}):
+            spec = found.get("Spec", found)
+            if spec["Name"] != sent["Name"] or found.get("Scope", "swarm") != "swarm":
+                continue
+            if kind == "services":
+                is_ours = any(_is_same(self._client, stored, sent) for stored in _specs_given(found))
+            else:
+                is_ours = (sent.get("Labels") or {}).items() <= (spec.get("Labels") or {}).items()
+            if is_ours:
+                return Stored({key: found[key] for key in ("ID", "Id") if key in found})
+        return None
+
+
+class ServiceUpdate(_ObjectCheck):
+    """An update was stored if the service has its spec, or has been rolled back from it. Every update runs a job,
+    also with the spec that the job has already, so a job's update was stored if the job has a new run."""
+
+    def __init__(self, client: Client, change: Change) -> None:
+        super().__init__(client, change)
+        self._runs_job = is_job(mode_of(change.body)) and not has_schedule(change.body)
+        self._run_before = _run_of(self._read_object()) if self._runs_job else 0
+
+    def before_resend(self) -> Stored | None:
+        if not self._runs_job:
+            return None
+        job = self._read_object()
+        is_stored = _run_of(job) != self._run_before and _is_same(self._client, job["Spec"], self._change.body)
+        return Stored({}) if is_stored else None
+
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | Change | None:
+        if refusal.code != UpdateOutOfSequence.code:
+            return None
+        if self._runs_job:
+            return super().after_refusal(refusal, was_resent=was_resent)
+        service, sent = self._read_object(), self._change.body
+        has_spec = was_resent and any(_is_same(self._client, stored, sent) for stored in _specs_given(service))
+        if has_spec and (_is_rolled_back(service) or not self._lacks_new_build()):
+            return Stored({})
+        # When a client is silent, as during an election, the leader gives services the deployment's new secrets
+        # and configs itself. That change shows in no value of the spec, and this update undoes nothing of it.
+        previous = service.get("PreviousSpec")
+        if previous is not None and _has_files(sent) and _is_same(self._client, service["Spec"], previous):
+            return self._with_version_of(service)
+        return None
+
+    def _lacks_new_build(self) -> bool:
+        """Returns whether the leader's own update has got ahead of one that brings a new build of the image. The
+        spec does not show the build."""
+        from pyswarm.cli.deploy.contents import compare_contents
+
+        sent = self._change.body
+        if not _has_files(sent) or dict(self._change.query).get("resolveImage") != "1":
+            return False
+        stack = (sent.get("Labels") or {}).get(STACK_LABEL, "")
+        return sent["Name"] in compare_contents(self._client, stack, [], [sent["Name"]]).rebuilt
+
+
+class FileUpdate(_ObjectCheck):
+    """A secret's content cannot be read. But the same content makes no further version of a secret or config, so
+    the update is sent again with the present version."""
+
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Change | None:
+        if was_resent and refusal.code == UpdateOutOfSequence.code:
+            return self._with_version_of(self._read_object())
+        return None
+
+
+class BaselineUpdate(_ObjectCheck):
+    """A volume's baseline was stored if it has the content that was sent."""
+
+    def before_resend(self) -> Stored | None:
+        content = self._client.get(self._change.path).get("Content", "")
+        return Stored() if base64.b64decode(content) == self._change.body else None
+
+
+def _run_of(job: Any) -> int:
+    return int(job.get("JobStatus", {}).get("JobIteration", {}).get("Index", 0))
+
+
+def _has_files(spec: Spec) -> bool:
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    return bool(container.get("Secrets") or container.get("Configs"))
+
+
+def _is_rolled_back(service: Any) -> bool:
+    return str((service.get("UpdateStatus") or {}).get("State", "")).startswith("rollback")
+
+
+def _specs_given(service: Any) -> list[Spec]:
+    """Returns the specs that a service may have been given last. A failed update is rolled back within seconds."""
+    if _is_rolled_back(service) and service.get("PreviousSpec"):
+        return [service["Spec"], service["PreviousSpec"]]
+    return [service["Spec"]]
+
+
+def _is_same(client: Client, stored: Spec, sent: Spec) -> bool:
+    """Returns whether a stored spec of a service is what sending the other spec results in."""
+    # Imported here, as it is slow to load and rarely needed.
+    from pyswarm.cli.deploy.spec_diff import differences
+
+    template = _with_kept_options(stored["TaskTemplate"], sent["TaskTemplate"])
+    wanted = {**_with_kept_options(stored, sent), "TaskTemplate": template}
+    network_names = {network["Id"]: network["Name"] for network in client.listed("networks")}
+    return not differences(stored, wanted, network_names)
+
+
+def _with_kept_options(stored: Spec, sent: Spec) -> Spec:
+    """Adds pyswarm's own options to a part of a spec, as the swarm keeps them if an update lacks their key."""
+    return {"Pyswarm": stored.get("Pyswarm", {}), **sent}

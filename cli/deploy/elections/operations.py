@@ -1,0 +1,94 @@
+"""Checks for the requests that begin operations, such as backups and restores.
+
+The leader would begin such an operation again once the first one has ended. So each check notes which operations
+exist before the request is sent, and afterwards takes a new operation of the right kind for the request's own.
+"""
+
+from typing import Any
+from urllib.parse import unquote
+
+from pyswarm.cli.api.client import Client
+from pyswarm.cli.api.resend import Change, Check, Stored
+from pyswarm.cli.shared.output import warn
+from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.volumes.names import on_host, split_ref
+
+_PATH = "/pyswarm/operations"
+
+
+class _OperationCheck(Check):
+    def __init__(self, client: Client, change: Change) -> None:
+        self._client, self._change = client, change
+        *_, quoted_name, self._verb = change.path.split("/")
+        #: The project or the volume that the request is for.
+        self._name = unquote(quoted_name)
+        self._earlier_ids = {operation["ID"] for operation in client.get(_PATH)}
+
+    def _begun_since(self, *kinds: str) -> list[Any]:
+        operations = self._client.get(_PATH)
+        return [op for op in operations if op["Kind"] in kinds and op["ID"] not in self._earlier_ids]
+
+    def _begun_on_volume(self, *kinds: str) -> Any:
+        """Returns the new operation on the request's volume, or None."""
+        hostname, name = split_ref(self._name)
+        for operation in self._begun_since(*kinds):
+            its_hostname, its_name = split_ref(operation["Name"])
+            if its_name == name and hostname in ("", its_hostname):
+                return operation
+        return None
+
+
+class ProjectBackup(_OperationCheck):
+    """The backups of a project, of which there is one operation for each host."""
+
+    def before_resend(self) -> Stored | None:
+        is_for_deployment = bool((self._change.body or {}).get("IsForDeployment"))
+        operation_ids = []
+        for operation in self._begun_since("backup"):
+            is_of_project = (operation["Labels"] or {}).get(STACK_LABEL) == self._name
+            # A schedule may have begun a backup meanwhile. Release 0.5 does not show the difference.
+            if is_of_project and operation.get("IsForDeployment", is_for_deployment) == is_for_deployment:
+                operation_ids.append(operation["ID"])
+        if not operation_ids:
+            return None
+        warn(None, ["cannot tell whether the backup leaves a volume out: 'pyswarm backup ls' shows what it has"])
+        return Stored({"Operations": operation_ids})
+
+    def after_resend(self, answer: Any) -> Any:
+        # The backup that this one has to wait for may be that of the first attempt.
+        stored = self.before_resend() if answer.get("WaitsFor") else None
+        return answer if stored is None else stored.answer
+
+
+class ProjectRestore(_OperationCheck):
+    """A second restore would replace the data again, and set the restored data aside."""
+
+    def before_resend(self) -> Stored | None:
+        for operation in self._begun_since("project-restore"):
+            if operation["Name"] == self._name:
+                return Stored({"Operations": [operation["ID"]]})
+        return None
+
+
+class ArchiveUpload(_OperationCheck):
+    """The restore or the sync of a volume, which then waits for the client's archive."""
+
+    def before_resend(self) -> Stored | None:
+        operation = self._begun_on_volume(self._verb)
+        if operation is None:
+            return None
+        return Stored({**operation, "NodeID": dict(self._change.query).get("node") or self._node_of(operation)})
+
+    def _node_of(self, operation: Any) -> str:
+        for volume in self._client.get("/pyswarm/volumes")["Volumes"]:
+            if on_host(volume["Pyswarm"]["Hostname"], volume["Name"]) == operation["Name"]:
+                return str(volume["Pyswarm"]["NodeID"])
+        return ""
+
+
+class VolumeUpdate(_OperationCheck):
+    """New settings of a volume. The same settings change nothing twice, but their operation must be waited for."""
+
+    def before_resend(self) -> Stored | None:
+        operation = self._begun_on_volume("conversion", "growth", "standby-change")
+        return None if operation is None else Stored({"Operation": operation})
