@@ -14,7 +14,6 @@ from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.group import LACKING_COMMANDS
 from pyswarm.cli.commands.compose.selection import Selection, checked_project, print_notices, selection_of
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.history.record import repeated
 from pyswarm.cli.deploy.move_in.backup import back_up
 from pyswarm.cli.deploy.move_in.guard import LeftBridge, query_of, remove_bridges, require_vacated, silent_hosts
 from pyswarm.cli.deploy.move_in.old_project.bridges import SharedBridges
@@ -186,7 +185,7 @@ class _Mover:
         if not isinstance(failure, ReportedError):
             note(f"{failure.prefix}{failure}")
         # A client that has slept has lost the lock, and the old containers may be gone.
-        record = repeated(lambda: load_move(client, self._name))
+        record = load_move(client, self._name)
         if record is not None and record.is_finished:
             self.is_unfinished = False
             raise CliError(f"another command has finished the move of {self._name} meanwhile")

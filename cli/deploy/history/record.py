@@ -1,22 +1,14 @@
 """Tells the managers when a deployment begins and how it ends. They record what it has deployed."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.command_lines import command_line, option
-
-T = TypeVar("T")
-
-
-def repeated(send: Callable[[], T]) -> T:
-    """For a request that may be sent twice: it outlasts an election."""
-    return asked_again(send, lambda text: note(f"manager: {text}"))
 
 
 def deployments(client: Client, project: str) -> list[Any]:
