@@ -10,6 +10,7 @@ from pyswarm.common.docker.path_labels import CACHE, path_label
 from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
+from pyswarm.common.types.backup import Backup
 from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
@@ -323,7 +324,7 @@ class GroupPlanner:
             return Problem(cause=cause, remedy=remedy)
         for volume in waiting:
             if is_path(volume.spec.name):
-                if (problem := self._path_refusal(node, volume)) is not None:
+                if (problem := self._path_refusal(node, volume, waiting)) is not None:
                     return problem
                 continue
             if any(copy.node_id == node.id for copy in volume.outdated):
@@ -341,17 +342,29 @@ class GroupPlanner:
                 return Problem(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
 
-    def _path_refusal(self, node: Node, volume: Volume) -> Problem | None:
+    def _path_refusal(self, node: Node, volume: Volume, waiting: Sequence[Volume]) -> Problem | None:
         path = volume.spec.name
         if self._is_taken(node, volume):
             ref = on_host(node.description.hostname, path)
             return Problem(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
-        newest = next((copy.backup for copy in self.copies(volume) if copy.backup), None)
-        size_bytes = room_for(newest, has_other_places=True)
+        size_bytes = room_for(self._newest_backup(volume), has_other_places=True)
+        for other in (*waiting, *self._placed.get(node.id, ())):
+            # The free space that the node reports already lacks what a running restore has written.
+            is_still_to_come = other.id != volume.id and self._replacing(other) is None
+            if is_still_to_come and self._disk_on(node, other) == self._disk_on(node, volume):
+                size_bytes += room_for(self._newest_backup(other))
         refusal = why_not_restorable(self._view, node, path, self._path_infos, size_bytes=size_bytes)
         if refusal is None:
             return None
         return Problem(cause=refusal.cause, remedy=refusal.remedy, is_unknown=refusal.is_unknown)
+
+    def _newest_backup(self, volume: Volume) -> Backup | None:
+        return next((copy.backup for copy in self.copies(volume) if copy.backup), None)
+
+    def _disk_on(self, node: Node, volume: Volume) -> str:
+        """Returns the mount point below which the node would have a path; empty for a named volume."""
+        info = self._path_infos.get(volume_id(node.id, volume.spec.name))
+        return info.mount_point if info is not None else ""
 
     def _is_taken(self, node: Node, volume: Volume) -> bool:
         if any(other.spec.name == volume.spec.name for other in self._placed.get(node.id, ())):

@@ -55,6 +55,21 @@ def test_a_restore_is_refused_if_each_host_can_take_only_a_part(user: User) -> N
     assert not second.volumes
 
 
+def test_a_failover_needs_room_for_all_paths_together(user: User) -> None:
+    user.up(db=[f"{DATA}:/data", f"{WAL}:/wal"])
+    lost = user.write(1)
+    lost.volumes[DATA].used_bytes = lost.volumes[WAL].used_bytes = 600
+    user.run("compose backup")
+    user.world.wait(70)
+    first, second = user.others(lost)
+    first.free_bytes = second.free_bytes = 1000
+    user.lose(lost)
+    assert "has no room" in user.run(f"node failover --dry-run {lost.name}", is_ok=False)
+    second.free_bytes = 1300
+    user.run(f"node failover --force {lost.name}")
+    assert user.home() is second
+
+
 def test_other_data_on_another_host_is_replaced_only_if_the_user_names_that_host(user: User) -> None:
     first, second = lost_with_backups(user)
     first.volumes[DATA], second.volumes[DATA] = Directory((7,)), Directory((8,))
