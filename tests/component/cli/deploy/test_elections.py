@@ -249,6 +249,7 @@ def test_the_change_of_another_user_is_not_taken_for_the_lost_one() -> None:
             outcome = world.pyswarm(*command.split())
     assert not outcome.is_ok
     assert "update out of sequence" in outcome.output
+    assert outcome.output.count("Updating service") == 1
 
 
 def test_a_command_gives_up_once_if_no_leader_is_elected() -> None:
