@@ -20,7 +20,6 @@ from pyswarm.common.docker.labels import (
     DOMAIN_REDIRECT_LABEL,
     DOMAIN_STICKY_LABEL,
     DOMAIN_TIMEOUT_LABEL,
-    PORTS_ALLOW_LABEL,
     PROTECTION_LABELS,
 )
 from pyswarm.common.domains.options import (
@@ -102,14 +101,6 @@ def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, st
     return {
         label: value for label, value in protection_of(present).items() if label not in protection_of(previous)
     }
-
-
-def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """``lost_protection``, and the label without which the published ports would be open to everybody."""
-    kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
-    has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
-    is_lost = allow and has_ports and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
-    return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
 
 
 def read_spec(spec: ServiceSpec) -> DomainLabels:

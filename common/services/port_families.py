@@ -6,13 +6,18 @@ The rules:
 - With the setting, a port answers over both versions, unless a label of its service names the port.
 - ``compose up`` writes these labels for ``0.0.0.0:8080:80`` and ``[::]:8080:80``. Unlike a field of the port, a
   label outlasts an update by Docker's client, is accepted by earlier managers, and restarts no task.
+- A rollback keeps a port's one IP version, and so does an update by Docker's client that lacks the label.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from pyswarm.common.docker.labels import IPV4_ONLY_LABEL, IPV6_ONLY_LABEL
 
+if TYPE_CHECKING:
+    from pyswarm.common.types import ServiceSpec
+
+FAMILY_LABELS: Final = (IPV4_ONLY_LABEL, IPV6_ONLY_LABEL)
 #: Each port takes a process on every host.
 MAX_IPV6_PORTS: Final = 256
 
@@ -22,12 +27,32 @@ def port_key(protocol: str, published: int, target: int) -> str:
     return f"{published}/{protocol}" if published else f":{target}/{protocol}"
 
 
+def kept_families(present: "ServiceSpec", following: "ServiceSpec") -> dict[str, str]:
+    """Returns the labels that ``following`` needs so that none of its ports gains a second IP version."""
+    ports = following.endpoint_spec.ports if following.endpoint_spec is not None else ()
+    with_both_versions = set()
+    for port in ports:
+        if port.publish_mode != "host":
+            with_both_versions.add(port_key(port.protocol, port.published_port, port.target_port))
+    for label in FAMILY_LABELS:
+        with_both_versions -= _named_ports(following.labels, label)
+    kept = {}
+    for label in FAMILY_LABELS:
+        if opening := _named_ports(present.labels, label) & with_both_versions:
+            kept[label] = ",".join(sorted(opening | _named_ports(following.labels, label)))
+    return kept
+
+
+def _named_ports(labels: Mapping[str, str], label: str) -> set[str]:
+    return set(labels.get(label, "").split(",")) - {""}
+
+
 class PortFamilies:
     """Reads the labels of one service. ``numbered`` has the protocol and number of each port in its spec."""
 
     def __init__(self, labels: Mapping[str, str], numbered: Iterable[tuple[str, int]]) -> None:
-        self._ipv4_only = set(labels.get(IPV4_ONLY_LABEL, "").split(","))
-        self._ipv6_only = set(labels.get(IPV6_ONLY_LABEL, "").split(","))
+        self._ipv4_only = _named_ports(labels, IPV4_ONLY_LABEL)
+        self._ipv6_only = _named_ports(labels, IPV6_ONLY_LABEL)
         self._numbered = set(numbered)
 
     def has_ipv6(self, protocol: str, published: int, target: int) -> bool:

@@ -4,9 +4,10 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
 
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domains.labels import kept_by_rollback, labels_of
+from pyswarm.common.domains.labels import labels_of, lost_protection
 from pyswarm.common.domains.options import parse_allow
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import Endpoint, PortConfig, ServiceSpec, Task
 
 #: By the TCP port on which they listen by default.
@@ -50,10 +51,24 @@ def allowed_by(spec: ServiceSpec) -> tuple[str, ...]:
     return allow
 
 
+def kept_by_rollback(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
+    """``lost_protection``, and the labels without which the published ports would be open to more clients."""
+    kept, allow = lost_protection(present, previous), labels_of(present).get(PORTS_ALLOW_LABEL, "").strip()
+    kept |= kept_families(present, previous)
+    has_ports = previous.endpoint_spec is not None and previous.endpoint_spec.ports
+    is_lost = allow and has_ports and not labels_of(previous).get(PORTS_ALLOW_LABEL, "").strip()
+    return {**kept, PORTS_ALLOW_LABEL: allow} if is_lost else kept
+
+
 def opened_ports(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
-    """The warning for an update that keeps publishing ports, but to everybody."""
+    """Yields the warnings for an update that keeps publishing ports, but to more clients."""
     if PORTS_ALLOW_LABEL in kept_by_rollback(before, after):
         yield f"the update removes {PORTS_ALLOW_LABEL} from service {after.name}: everybody reaches its ports"
+    for label in kept_families(before, after):
+        yield (
+            f"the update removes a port from the label {label} of service {after.name}: that port is no longer "
+            "limited to one IP version"
+        )
 
 
 def restricted_host_ports(task: Task) -> list[PortConfig]:

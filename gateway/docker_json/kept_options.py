@@ -8,6 +8,7 @@ release does not have is missing then, although the user has not removed it. The
 - An option goes with what it belongs to: its mount, the health check, or for swap the memory limit.
 - Only pyswarm's own client knows a port's ``HostIP``. For other clients, a port that replaces one with an address
   gets that address. If that is impossible or ambiguous, the update is refused, so no port opens unnoticed.
+- A missing label that limits ports to one IP version is kept too, as ``docker stack deploy`` cannot know it.
 
 ``specs.py`` keeps what is under the key ``Pyswarm``. Why: docs/adr/0006-extensions-under-one-key.md.
 """
@@ -21,6 +22,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.errors import InvalidArgument
+from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import PortConfig, ServiceSpec
 from pyswarm.gateway.docker_json import service_views
 from pyswarm.gateway.docker_json.specs import has_key, member, service_spec
@@ -78,7 +80,7 @@ def completed_spec(raw: Any, present: ServiceSpec, client_api: Api) -> Completed
     raw = deepcopy(raw)
     stored = service_views.service_spec(present)["TaskTemplate"]
     _complete_template(member(raw, "TaskTemplate"), stored, given, client_api)
-    return _with_port_addresses(service_spec(raw, present), raw, present)
+    return _with_port_families(_with_port_addresses(service_spec(raw, present), raw, present), present)
 
 
 def _complete_template(sent: Json | None, stored: Json, given: ServiceSpec, client_api: Api) -> None:
@@ -162,6 +164,17 @@ def _with_port_addresses(spec: ServiceSpec, raw: Any, present: ServiceSpec) -> C
                 f"port {_port_name(ports[index])} is published only on {address}, like the port that it replaces"
             )
     return CompletedSpec(replace(spec, endpoint_spec=replace(spec.endpoint_spec, ports=tuple(ports))), warnings)
+
+
+def _with_port_families(completed: CompletedSpec, present: ServiceSpec) -> CompletedSpec:
+    """Adds the missing labels that limit ports of the ``present`` spec to one IP version."""
+    labels, warnings = dict(completed.spec.labels), list(completed.warnings)
+    for label, ports in kept_families(present, completed.spec).items():
+        if label not in labels:
+            labels[label] = ports
+            removal = quoted_command("pyswarm service update", option("--label-rm", label), present.name)
+            warnings.append(f"the label {label} is kept, so that no port opens further: {removal} removes it")
+    return CompletedSpec(replace(completed.spec, labels=labels), warnings)
 
 
 def _inherited_address(port: PortConfig, removed: Iterable[PortConfig], service_name: str) -> str:

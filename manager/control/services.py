@@ -11,12 +11,13 @@ from pyswarm.common.command_lines import Option, option, quoted_command
 from pyswarm.common.compatibility import features
 from pyswarm.common.docker.image import registry_of
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
-from pyswarm.common.domains.labels import kept_by_rollback
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from pyswarm.common.ids import new_id
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.security.registry_auth import is_blank
+from pyswarm.common.services.port_families import FAMILY_LABELS
+from pyswarm.common.services.published_ports import kept_by_rollback
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import (
     ENGINE_NETWORKS,
@@ -459,6 +460,8 @@ def _removing_options(labels: Iterable[str]) -> list[Option]:
     for label in labels:
         if label == PORTS_ALLOW_LABEL:
             options += [option("--label-rm", label), option("--container-label-rm", label)]
+        elif label in FAMILY_LABELS:
+            options.append(option("--label-rm", label))
         else:
             options.append(option(f"--domain-{label.rpartition('.')[2]}", ""))
     return options

@@ -21,5 +21,5 @@ def ipv6_port_problem(node: Node, faults: Iterable[str]) -> Problem:
         title=f"Published ports do not answer over IPv6 on {name}",
         cause=sentence(one_line("; ".join(faults), _MAX_CAUSE_CHARS)),
         remedy=f"Remove the cause on {name}, where 'ss -6 -tulpn' shows which program has a port. To do without "
-        "IPv6 for a port, publish the port on 0.0.0.0 in its Compose file.",
+        "IPv6 for a port, publish the port on 0.0.0.0 in its Compose file, and run 'pyswarm compose up'.",
     )

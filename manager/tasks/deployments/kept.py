@@ -16,13 +16,14 @@ from pyswarm.common.docker.labels import (
 from pyswarm.common.docker.recorded_paths import PATHS_LABEL, normalized
 from pyswarm.common.docker.secrets_configs import file_uses
 from pyswarm.common.domains.labels import labels_of
+from pyswarm.common.services.port_families import kept_families
 from pyswarm.common.types import Mount, ServiceSpec
 from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
 
 def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """With the passwords and allowed networks of ``present``. Those that only ``spec`` has stay too: a rollback
-    never lets in more clients."""
+    """With the passwords, the allowed networks and the ports' IP versions of ``present``. Those that only ``spec``
+    has stay too: a rollback never lets in more clients."""
     kept = {
         label: value
         for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL)
@@ -32,6 +33,7 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     # Where the present spec has them, as a change of a container's labels replaces its task.
     inner = {label: others[label] for label in kept if label in others}
     outer = {label: value for label, value in kept.items() if label in present.labels or label in spec.labels}
+    outer |= kept_families(present, spec)
     return _with_container(replace(spec, labels=spec.labels | outer), labels=own | inner)
 
 

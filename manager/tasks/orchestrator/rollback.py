@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from pyswarm.common.domains.labels import kept_by_rollback
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.ids import new_id
+from pyswarm.common.services.published_ports import kept_by_rollback
 from pyswarm.common.types import ENGINE_NETWORKS, GivenAuth, Service, ServiceSpec, TaskState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.consensus.state.references import missing_files

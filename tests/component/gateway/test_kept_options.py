@@ -16,6 +16,7 @@ from support.clients import docker, pyswarm
 from support.every_option import Json, every_option, port
 from support.user_api import UserApi, serving_users
 
+from pyswarm.common.docker.labels import IPV4_ONLY_LABEL
 from pyswarm.common.types import PERMISSIONS, NodeState, NodeStatus, ServiceSpec, TaskSpec
 from pyswarm.manager.consensus.state import Transaction
 
@@ -241,6 +242,25 @@ async def test_a_port_keeps_its_address_while_the_stock_client_changes_ports(ser
     await docker(services.rig, *suggested, "--detach")
     await docker(services.rig, *UPDATE, *opening, "shop_admin")
     assert services.addresses() == {9001: ""}
+
+
+async def test_a_port_keeps_its_ip_version_when_the_stock_client_deploys_a_stack(
+    services: Services, tmp_path: Path
+) -> None:
+    spec = with_ports(port(2525, 25, "ingress"))
+    spec["Labels"][IPV4_ONLY_LABEL] = "2525/tcp"
+    await services.request("POST", "/services/create", spec)
+    stack = tmp_path / "stack.yaml"
+    service = {"image": "busybox", "ports": ["0.0.0.0:2525:25"]}
+    stack.write_text(json.dumps({"version": "3.8", "services": {"admin": service}}))
+
+    await docker(services.rig, "stack", "deploy", "--resolve-image", "never", "-c", str(stack), "shop")
+    assert services.stored("shop_admin").labels[IPV4_ONLY_LABEL] == "2525/tcp"
+
+    (warning,) = await services.update(with_ports(port(2525, 25, "ingress")))
+    _pyswarm, *suggested = shlex.split(warning.split("'")[1])
+    await pyswarm(services.rig, *suggested, "--detach")
+    assert IPV4_ONLY_LABEL not in services.stored("shop_admin").labels
 
 
 async def test_a_changed_port_gets_the_address_with_a_warning(services: Services) -> None:

@@ -12,6 +12,7 @@ from support.stack_world import StackWorld, stack_world
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.services.port_families import FAMILY_LABELS
 from pyswarm.common.types import NodeState, NodeStatus, ServiceStatus, Task, TaskState, TaskStatus
 from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service_entry
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
@@ -102,6 +103,18 @@ async def test_a_rollback_keeps_the_label_and_an_update_warns_of_its_loss(world:
     service = world.store.view.services.find("db")
     assert (service.spec.labels["version"], service.endpoint.ports_allow) == ("1", ("10.0.0.1/32",))
     assert f"the update removes {LABEL}" in await put(world, {})
+
+
+@pytest.mark.parametrize("label", FAMILY_LABELS)
+async def test_a_rollback_keeps_a_ports_ip_version_and_an_update_warns_of_its_loss(
+    world: StackWorld, label: str
+) -> None:
+    await put(world, {"version": "1"})
+    await put(world, {"version": "2", label: "15432/tcp"})
+
+    assert f"--label-rm {label} db" in await put(world, {}, "&rollback=previous")
+    assert world.store.view.services.find("db").spec.labels == {"version": "1", label: "15432/tcp"}
+    assert "no longer limited to one IP version" in await put(world, {}, "&resolveImage=0")
 
 
 async def test_a_host_port_is_restricted_until_its_task_has_ended(world: StackWorld) -> None:
