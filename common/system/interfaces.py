@@ -1,4 +1,4 @@
-"""Lists this host's network interfaces, and finds the address from which the host reaches another."""
+"""Lists this host's network interfaces, and finds the address and the route by which the host reaches another."""
 
 import json
 import socket
@@ -31,3 +31,15 @@ def source_towards(addr: str) -> str:
         except OSError:
             return ""
         return str(probe.getsockname()[0])
+
+
+def policy_route_device(addr: str) -> str:
+    """Returns the device to which a routing rule sends the packets for ``addr``, as the rules of VPNs do. Returns
+    an empty text if the main table decides, or if there is no route. Blocking."""
+    command = ["ip", "-j", "route", "get", addr]
+    try:
+        output = subprocess.run(command, capture_output=True, check=True, timeout=_TIMEOUT_S, text=True).stdout
+        (route,) = json.loads(output)
+    except (subprocess.SubprocessError, OSError, ValueError):
+        return ""
+    return str(route.get("dev", "")) if "table" in route and route.get("type") != "local" else ""

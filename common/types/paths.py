@@ -26,11 +26,14 @@ class HostNetwork(Object, frozen=True):
     rival_mac: str = ""
     #: A text for each reason why published ports do not answer over IPv6.
     ipv6_faults: tuple[str, ...] = ()
+    #: The device, such as a VPN's, that gets the packets for the hosts that do not answer.
+    diverting_device: str = ""
 
     @property
     def has_fault(self) -> bool:
         """Whether anything needs attention."""
-        return self.conntrack.is_nearly_full or bool(self.has_addrs_of or self.rival_mac or self.ipv6_faults)
+        faults = (self.has_addrs_of, self.rival_mac, self.ipv6_faults, self.diverting_device)
+        return self.conntrack.is_nearly_full or any(faults)
 
 
 class ProbedPaths(Object, frozen=True):

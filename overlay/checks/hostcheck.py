@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 
+from pyswarm.common.system.interfaces import policy_route_device, source_towards
 from pyswarm.common.types import Finding, ProbeResult
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.overlay.checks.hosts import HostPaths, host_paths, mtu_findings, oversized, probe_result, with_sizes
@@ -52,7 +53,8 @@ class HostCheck:
         return tuple(probe_result(node_id, zip(paths, echoes, strict=True)) for node_id in others)
 
     async def conflicts(self, state: OverlayState, unreachable: Collection[str]) -> HostNetwork:
-        """Looks for an address that two machines have, as the reason why these nodes do not answer."""
+        """Looks for the reason why these nodes do not answer: an address that two machines have, or a route that
+        takes the packets for those nodes."""
         if not unreachable:
             return HostNetwork()
         try:
@@ -60,7 +62,12 @@ class HostCheck:
         except OverlayError:
             return HostNetwork()  # the probes have reported it
         owners = tuple(sorted(node_id for node_id in unreachable if state.nodes[node_id].underlay_addr in own))
-        return HostNetwork(has_addrs_of=owners, rival_mac=await asyncio.to_thread(rival_mac, self._underlay_addr))
+        peer_addrs = sorted(state.nodes[node_id].underlay_addr for node_id in unreachable)
+        return HostNetwork(
+            has_addrs_of=owners,
+            rival_mac=await asyncio.to_thread(rival_mac, self._underlay_addr),
+            diverting_device=await asyncio.to_thread(_diverting_device, self._underlay_addr, peer_addrs),
+        )
 
     async def measure(
         self, state: OverlayState, reached: Sequence[ProbeResult]
@@ -82,6 +89,15 @@ class HostCheck:
     def _underlay(self) -> Underlay:
         with netlink(Kernel) as kernel:
             return kernel.underlay(self._underlay_addr)
+
+
+def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
+    """Returns the device, such as a VPN's, to which a routing rule sends the packets for other hosts. A swarm may
+    run over a VPN, so the device that has ``own_addr`` is in order."""
+    for addr in peer_addrs:
+        if source_towards(addr) not in ("", own_addr):
+            return policy_route_device(addr)
+    return ""
 
 
 def _echoes(paths: HostPaths) -> dict[str, Echo]:

@@ -379,10 +379,38 @@ def test_a_check_reports_repairs_and_hosts_that_the_tunnel_does_not_reach(world:
             reached = host.tell("check")["Reached"]
             assert {r["NodeID"] for r in reached if not r.get("Ok")} == lost
             assert {r.get("Error") for r in reached if not r.get("Ok")} == {"no answer"}
+            assert host.tell("diverting device") == ""
         assert world.three.tell("metric", ["pyswarm_overlay_peers_unreachable", {}]) == 2
     finally:
         world.three.sh("iptables", "-D", "INPUT", "-p", "udp", "--dport", "4789", "-j", "DROP")
     assert all(r["Ok"] for r in world.three.tell("check")["Reached"])
+
+
+def test_a_vpns_default_route_is_named_until_the_suggested_rule_is_added(world: World) -> None:
+    def unanswered_nodes() -> set[str]:
+        return {result["NodeID"] for result in world.one.tell("check")["Reached"] if not result.get("Ok")}
+
+    def diverting_device() -> str:
+        world.three.tell("check")
+        return str(world.three.tell("diverting device"))
+
+    def ip(arguments: str) -> None:
+        world.three.sh("ip", *arguments.split())
+
+    with ExitStack() as undo:
+        ip("link add vpn0 up type veth peer name vpn1")
+        undo.callback(ip, "link del vpn0")
+        ip("link set vpn1 up")
+        ip("addr add 100.64.0.3/32 dev vpn0")
+        ip("route add default dev vpn0 table 52")
+        assert diverting_device() == ""
+        ip("rule add priority 5270 lookup 52")
+        undo.callback(ip, "rule del priority 5270")
+        assert (unanswered_nodes(), diverting_device()) == ({"n3"}, "vpn0")
+
+        ip(f"rule add priority 5000 from {HOSTS[2]} lookup main")
+        undo.callback(ip, "rule del priority 5000")
+        assert (unanswered_nodes(), diverting_device()) == (set(), "")
 
 
 def test_damage_found_during_a_change_is_reported_too(world: World) -> None:

@@ -85,6 +85,8 @@ async def _obey(
                 raise OverlayError(failed[0].text)
         case "check":
             return json.loads(msgspec.json.encode(await overlay.check()))
+        case "diverting device":
+            return overlay.last_paths().host.diverting_device
         case "routes":
             return [[route.subnet, route.device] for route in await asyncio.to_thread(host_routes)]
         case "mtu":

@@ -1,11 +1,13 @@
 """The faults of a host's own network for which no firewall is to blame. Pure.
 
-They are a full connection tracking table, an address that two machines have, and a route that covers a network.
+They are a full connection tracking table, an address that two machines have, and a route that covers a network or
+the tunnel.
 """
 
 from collections.abc import Iterator, Mapping
 
-from pyswarm.common.command_lines import command_line
+from pyswarm.common.command_lines import command_line, quoted_command
+from pyswarm.common.text import one_line
 from pyswarm.common.types import HostRoute, Network, Node, NodeState, TaskState
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.node import overlapping_route
@@ -16,6 +18,8 @@ from pyswarm.manager.consensus.state.invariants import network_of
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr
+
+_MAX_DEVICE_CHARS = 15
 
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:
@@ -40,6 +44,8 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
             yield {node.id}, _addr_problem(node, title, cause, "Give that machine another address.")
         if report.conntrack.is_nearly_full:
             yield {node.id} if report.conntrack.is_full else set(), _conntrack_problem(node, report.conntrack)
+        if report.diverting_device:
+            yield {node.id}, _diversion_problem(node, report.diverting_device)
         if report.ipv6_faults:
             yield set(), ipv6_port_problem(node, report.ipv6_faults)
 
@@ -71,6 +77,23 @@ def _route_problem(node: Node, network: Network, route: HostRoute) -> Problem:
         remedy=f"Remove that route on {name}, for example by having its VPN no longer accept the route. Or "
         "remove the network with its services, and deploy them again: a new network without a fixed subnet avoids "
         "all routes.",
+    )
+
+
+def _diversion_problem(node: Node, device: str) -> Problem:
+    name = node_name(node)
+    rule = quoted_command("ip rule add priority 5000 from", node.effective_data_path_addr, "lookup", "main")
+    return Problem(
+        id=f"network/{node.id}/diverted",
+        severity=Severity.ERROR,
+        kind="network",
+        name=name,
+        title=f"A route of {name} takes the packets for the swarm's tunnel",
+        cause=f"Probes through the tunnel fail, and {name} sends the packets for other hosts through "
+        f"{one_line(device, _MAX_DEVICE_CHARS)}, as a VPN's default route has it do.",
+        remedy=f"Let the VPN leave the addresses of the other hosts alone, or run {rule} on {name}, now and at "
+        "each boot. Then check again.",
+        commands=(command_line("pyswarm network check"),),
     )
 
 

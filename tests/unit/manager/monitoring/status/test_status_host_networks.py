@@ -13,6 +13,7 @@ from support.virtual_clock import VirtualClock
 from pyswarm.common.types import HostRoute, Node, Task, TaskNetwork, TaskState, TaskStatus
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.common.types.paths import HostNetwork, PathKind, ProbedPaths
+from pyswarm.manager.monitoring.status.host_networks import host_network_problems
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.nodes.queries.broker import Answers
 
@@ -70,6 +71,16 @@ def test_ports_without_a_relay_are_a_warning() -> None:
     report = HostNetwork(ipv6_faults=("8080/tcp: another program listens there",))
     assert report.has_fault
     assert said(H1, H2, h2=report) == [("warning", "Published ports do not answer over IPv6 on h2")]
+
+
+def test_a_route_that_takes_the_tunnels_packets_explains_the_failing_probes() -> None:
+    report = HostNetwork(diverting_device="tailscale0")
+    assert report.has_fault
+    ((explained, problem),) = host_network_problems(view_of(H1, H2), {H2.id: report})
+    assert explained == {H2.id}
+    assert problem.title == "A route of h2 takes the packets for the swarm's tunnel"
+    assert "through tailscale0" in problem.cause
+    assert "'ip rule add priority 5000 from 192.0.2.2 lookup main' on h2" in problem.remedy
 
 
 def test_a_shared_address_is_one_problem_whoever_reports_it() -> None:
