@@ -67,6 +67,9 @@ def _engine_config(host: LabHost) -> dict[str, object]:
     if engine_version(host) < (23,):
         # The engine's id is made from this key. By default it is the machine's, and all hosts would share one id.
         config["deprecated-key-path"] = str(host.folder / "engine-key.json")
+        # After a restart with running containers, engine 20.10 has forgotten the address of docker0, and writes
+        # "<nil>" for host-gateway into /etc/hosts.
+        config["host-gateway-ip"] = "172.17.0.1"
     if host.containerd_store_flag.exists() and engine_version(host) >= (24,):
         config["features"] = {"containerd-snapshotter": True}
     return config
