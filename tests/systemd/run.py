@@ -139,6 +139,7 @@ def tell(manager: Host, worker: Host) -> None:
             line for line in worker.sh(LIST_TRACES, check=False).splitlines() if "psw" in line or "pyswarm" in line
         ]
         assert all(VOLUME_DIRECTORY in line for line in traces), traces
+        assert ":8080" not in worker.sh("ss -Hlnt")
         by_hand = "(mountpoint -q mnt || mount -o loop,nodiscard disk.img mnt) && cat mnt/live/order"
         assert worker.sh(f"cd {VOLUME_DIRECTORY}/volumes/data && {by_hand}") == "42\n"
 
@@ -196,13 +197,16 @@ def in_db(host: Host, command: str) -> str:
 
 
 def wait_until_all_answer(*hosts: Host) -> None:
-    """Waits until the port on each host reaches the front ends on both, and these the back ends on both."""
+    """Waits until the port on each host reaches the front ends on both, and these the back ends on both.
+
+    The IPv6 address shows that the relays work within the limits of the unit.
+    """
     every = {f"front on {front} back on {back}" for front, back in product(ADDRESSES, repeat=2)}
-    for host, address in product(hosts, ADDRESSES.values()):
+    for host, address in product(hosts, (*ADDRESSES.values(), "[::1]")):
         answers: set[str] = set()
 
         def all_seen(host: Host = host, address: str = address, answers: set[str] = answers) -> bool:
-            answers.update(host.sh(f'python3 -c "{ASK}" {address}', check=False).splitlines())
+            answers.update(host.sh(f'python3 -c "{ASK}" "{address}"', check=False).splitlines())
             return answers >= every
 
         wait_until(all_seen, host.limit_s, f"{address}, asked on {host.name}, leads to everybody: {answers}")
