@@ -2,6 +2,8 @@
 
 from datetime import datetime
 from enum import StrEnum
+from functools import lru_cache
+from ipaddress import IPv4Network
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
@@ -55,3 +57,9 @@ class Network(Object, frozen=True):
     mtu: int = 1450
     #: Fixed when the network is created, by its options and by whether the swarm is encrypted.
     transport: Annotated[NetworkTransport, Since(3)] = NetworkTransport.VXLAN
+
+
+@lru_cache(maxsize=16_384)
+def network_of(text: str) -> IPv4Network:
+    """Parses a stored subnet, each only once: every new network is compared with all others."""
+    return IPv4Network(text)

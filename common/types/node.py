@@ -7,6 +7,7 @@ from ipaddress import IPv4Network
 from typing import Annotated
 
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
+from pyswarm.common.types.network import network_of
 
 
 class NodeRole(StrEnum):
@@ -119,7 +120,7 @@ class HostRoute(Object, frozen=True):
 def overlapping_route(subnet: IPv4Network, routes: Iterable[HostRoute]) -> HostRoute | None:
     """Returns the first of a host's routes that keeps the host from setting up a network with this subnet."""
     for route in routes:
-        if subnet.overlaps(IPv4Network(route.subnet)):
+        if subnet.overlaps(network_of(route.subnet)):
             return route
     return None
 

@@ -2,12 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from functools import lru_cache
 from ipaddress import IPv4Network, ip_address, ip_interface
 
 from pyswarm.common.docker.secret_versions import file_of, version_id
 from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
+from pyswarm.common.types.network import network_of
 from pyswarm.manager.consensus.state.domains import certificate_problems, domain_clash
 from pyswarm.manager.consensus.state.entry import Outcome, Stored, kind_of
 from pyswarm.manager.consensus.state.mesh import mesh_index_clash, mesh_problems, port_clash
@@ -118,12 +118,6 @@ def _network_clash(view: View, network: Network) -> Outcome | None:
 
 def _subnet(network: Network) -> IPv4Network | None:
     return network_of(network.subnet) if network.subnet else None
-
-
-@lru_cache(maxsize=16_384)
-def network_of(text: str) -> IPv4Network:
-    """Parses a stored subnet, each only once: every new network is compared with all others."""
-    return IPv4Network(text)
 
 
 def problems_of(view: LiveView) -> Iterator[str]:

@@ -10,11 +10,11 @@ from pyswarm.common.command_lines import command_line, quoted_command
 from pyswarm.common.text import one_line
 from pyswarm.common.types import HostRoute, Network, Node, NodeState, TaskState
 from pyswarm.common.types.conntrack import ConntrackUsage
+from pyswarm.common.types.network import network_of
 from pyswarm.common.types.node import overlapping_route
 from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.consensus.state.invariants import network_of
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
 from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr

@@ -11,7 +11,8 @@ from pyswarm.common.network.host_addresses import is_local_interface, is_public
 from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.text import excerpt, is_number
 from pyswarm.common.types import Cluster, IPAMConfig, Network, NetworkSpec, NetworkTransport, Node
-from pyswarm.manager.consensus.state.invariants import network_of
+from pyswarm.common.types.network import network_of
+from pyswarm.common.types.node import overlapping_route
 from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.resources.allocator.transports import choose_transport, is_encrypted
 
@@ -138,9 +139,8 @@ def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) ->
 def _route_into(view: View, subnet: IPv4Network) -> str:
     """Describes the route of a host that ``subnet`` would take over; empty if there is none."""
     for node in view.nodes.values():
-        for route in node.description.routes:
-            if subnet.overlaps(network_of(route.subnet)):
-                return f"{subnet} overlaps with {route.described_for(f'host {_name_of(node)}')}"
+        if route := overlapping_route(subnet, node.description.routes):
+            return f"{subnet} overlaps with {route.described_for(f'host {_name_of(node)}')}"
     return ""
 
 
