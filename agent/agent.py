@@ -37,7 +37,7 @@ from pyswarm.agent.tasks.worker import Worker
 from pyswarm.agent.volumes.backups.checks import CheckJobs
 from pyswarm.agent.volumes.backups.copy_job import CopyJob
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.conversion import Conversions
 from pyswarm.agent.volumes.drbd.volumes import SynchronousVolumes
 from pyswarm.agent.volumes.jobs import Jobs
@@ -46,7 +46,7 @@ from pyswarm.agent.volumes.local.monitor import VolumeMonitor
 from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.agent.volumes.moves.mover import Mover
 from pyswarm.agent.volumes.replacement import Replacements
-from pyswarm.agent.volumes.replication.jobs import Replicator
+from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.agent.volumes.sync.jobs import SyncJobs
 from pyswarm.common.backupstores.disk import DiskStore
@@ -163,7 +163,7 @@ class Agent:
         )
         self._links = ManagerLinks(engine, lambda: self._identity)
         self._jobs = Jobs(clock, lambda: self._identity)
-        replicator = Replicator(engine, self._volumes)
+        replicator = VolumeReplicator(engine, self._volumes)
         replicator.register(self._jobs)
         self._backup_disk = DiskStore(volumes.backups_dir, os.uname().nodename, volumes.free_bytes)
         self._repositories = Repositories(
@@ -183,11 +183,11 @@ class Agent:
             data_dirs=lambda: (engine.root_dir if isinstance(engine, DockerEngine) else "", str(data_dir)),
         )
         self._queries = QueryFeed(self._query_handlers(proofs, run_dir), clock)
-        self._backup_sources: Sources | None = None
+        self._backup_sources: BackupSources | None = None
         if isinstance(engine, DockerEngine):
             pauses = engine.pauses(Path(run_dir) / PAUSES)
             replicator.register_sets(self._jobs, pauses)
-            self._backup_sources = Sources(self._volumes, pauses, clock)
+            self._backup_sources = BackupSources(self._volumes, pauses, clock)
             backups = BackupJobs(self._volumes, self._backup_sources, self._repositories, lambda: self._identity)
             backups.register(self._jobs)
             CheckJobs(self._backup_sources, self._repositories).register(self._jobs)

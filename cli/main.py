@@ -5,7 +5,7 @@ from io import RawIOBase, TextIOWrapper
 
 import click
 
-from pyswarm.cli.parsing.base import Entry, LazyGroup
+from pyswarm.cli.parsing.base import LazyCommand, LazyGroup
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.interruption import CHANGES
 from pyswarm.common.text import escaped
@@ -14,173 +14,183 @@ from pyswarm.common.version import VERSION
 _HELP = {"help_option_names": ["--help"]}
 
 
-def _group(name: str, text: str, example: str, entries: dict[str, Entry]) -> LazyGroup:
+def _group(name: str, text: str, example: str, entries: dict[str, LazyCommand]) -> LazyGroup:
     epilog = f"\b\nExample:\n  pyswarm {name} {example}"
     return LazyGroup(name, entries=entries, help=text, epilog=epilog, context_settings=_HELP, no_args_is_help=True)
 
 
 _SWARM = {
-    "advertise": Entry("commands.swarm.commands", "advertise", "Change this manager's advertised address"),
-    "backup": Entry("commands.swarm.backup", "backup", "Back up the swarm to a file"),
-    "ca": Entry("commands.swarm.ca", "ca", "Display and rotate the root CA"),
-    "create": Entry("provision.create", "create", "Install hosts over SSH, and create a swarm of them"),
-    "init": Entry("commands.swarm.commands", "init", "Initialize a swarm"),
-    "join": Entry("commands.swarm.commands", "join", "Join a swarm as a node and/or manager"),
-    "join-token": Entry("commands.swarm.commands", "join_token", "Manage join tokens"),
-    "leave": Entry("commands.swarm.commands", "leave", "Leave the swarm"),
-    "rebalance": Entry("commands.swarm.rebalance", "rebalance", "Even out the tasks on the hosts"),
-    "restore": Entry("commands.swarm.backup", "restore", "Restore a swarm from a backup"),
-    "unlock": Entry("commands.swarm.lock", "unlock", "Unlock this host's manager"),
-    "unlock-key": Entry("commands.swarm.lock", "unlock_key", "Manage the unlock key"),
-    "update": Entry("commands.swarm.commands", "update", "Update the swarm"),
-    "upgrade": Entry("provision.upgrade", "upgrade", "Upgrade the swarm's hosts to this client's release"),
+    "advertise": LazyCommand("commands.swarm.commands", "advertise", "Change this manager's advertised address"),
+    "backup": LazyCommand("commands.swarm.backup", "backup", "Back up the swarm to a file"),
+    "ca": LazyCommand("commands.swarm.ca", "ca", "Display and rotate the root CA"),
+    "create": LazyCommand("provision.create", "create", "Install hosts over SSH, and create a swarm of them"),
+    "init": LazyCommand("commands.swarm.commands", "init", "Initialize a swarm"),
+    "join": LazyCommand("commands.swarm.commands", "join", "Join a swarm as a node and/or manager"),
+    "join-token": LazyCommand("commands.swarm.commands", "join_token", "Manage join tokens"),
+    "leave": LazyCommand("commands.swarm.commands", "leave", "Leave the swarm"),
+    "rebalance": LazyCommand("commands.swarm.rebalance", "rebalance", "Even out the tasks on the hosts"),
+    "restore": LazyCommand("commands.swarm.backup", "restore", "Restore a swarm from a backup"),
+    "unlock": LazyCommand("commands.swarm.lock", "unlock", "Unlock this host's manager"),
+    "unlock-key": LazyCommand("commands.swarm.lock", "unlock_key", "Manage the unlock key"),
+    "update": LazyCommand("commands.swarm.commands", "update", "Update the swarm"),
+    "upgrade": LazyCommand("provision.upgrade", "upgrade", "Upgrade the swarm's hosts to this client's release"),
 }
 _NODE = {
-    "add": Entry("provision.add", "add", "Install a host over SSH, and add it to the swarm"),
-    "demote": Entry("commands.node.update", "demote", "Demote one or more nodes from manager in the swarm"),
-    "failover": Entry("commands.node.failover", "failover", "Continue the services of a lost node on others"),
-    "inspect": Entry("commands.node.commands", "inspect", "Display detailed information on one or more nodes"),
-    "ls": Entry("commands.node.commands", "ls", "List nodes in the swarm", "list"),
-    "promote": Entry("commands.node.update", "promote", "Promote one or more nodes to manager in the swarm"),
-    "ps": Entry("commands.node.commands", "ps", "List tasks running on one or more nodes"),
-    "readmit": Entry("commands.node.update", "readmit", "Readmit a node whose certificate has expired"),
-    "reboot": Entry("provision.reboot", "reboot", "Reboot hosts over SSH, one at a time"),
-    "rm": Entry("commands.node.commands", "rm", "Remove one or more nodes from the swarm", "remove"),
-    "update": Entry("commands.node.update", "update", "Update a node"),
+    "add": LazyCommand("provision.add", "add", "Install a host over SSH, and add it to the swarm"),
+    "demote": LazyCommand("commands.node.update", "demote", "Demote one or more nodes from manager in the swarm"),
+    "failover": LazyCommand(
+        "commands.node.failover", "failover", "Continue the services of a lost node on others"
+    ),
+    "inspect": LazyCommand(
+        "commands.node.commands", "inspect", "Display detailed information on one or more nodes"
+    ),
+    "ls": LazyCommand("commands.node.commands", "ls", "List nodes in the swarm", "list"),
+    "promote": LazyCommand("commands.node.update", "promote", "Promote one or more nodes to manager in the swarm"),
+    "ps": LazyCommand("commands.node.commands", "ps", "List tasks running on one or more nodes"),
+    "readmit": LazyCommand("commands.node.update", "readmit", "Readmit a node whose certificate has expired"),
+    "reboot": LazyCommand("provision.reboot", "reboot", "Reboot hosts over SSH, one at a time"),
+    "rm": LazyCommand("commands.node.commands", "rm", "Remove one or more nodes from the swarm", "remove"),
+    "update": LazyCommand("commands.node.update", "update", "Update a node"),
 }
 _SERVICE = {
-    "cp": Entry("commands.service.cp", "cp", "Copy files between tasks and this host"),
-    "create": Entry("commands.service.create", "create", "Create a new service"),
-    "exec": Entry("commands.service.exec", "run", "Execute a command in a running task"),
-    "inspect": Entry(
+    "cp": LazyCommand("commands.service.cp", "cp", "Copy files between tasks and this host"),
+    "create": LazyCommand("commands.service.create", "create", "Create a new service"),
+    "exec": LazyCommand("commands.service.exec", "run", "Execute a command in a running task"),
+    "inspect": LazyCommand(
         "commands.service.commands", "inspect", "Display detailed information on one or more services"
     ),
-    "logs": Entry("commands.service.logs", "logs", "Fetch the logs of a service or task"),
-    "ls": Entry("commands.service.commands", "ls", "List services", "list"),
-    "port-forward": Entry("commands.service.port_forward", "port_forward", "Forward local ports to a task"),
-    "ps": Entry("commands.service.commands", "ps", "List the tasks of one or more services"),
-    "rm": Entry("commands.service.commands", "rm", "Remove one or more services", "remove"),
-    "rollback": Entry("commands.service.update", "rollback", "Revert changes to a service's configuration"),
-    "scale": Entry("commands.service.commands", "scale", "Scale one or multiple replicated services"),
-    "stats": Entry("commands.service.stats", "stats", "Display resource usage of tasks on all nodes"),
-    "top": Entry("commands.service.top", "top", "Display the running processes of tasks"),
-    "update": Entry("commands.service.update", "update", "Update a service"),
-    "why": Entry("commands.service.why", "why", "Show why tasks of a service do not run"),
+    "logs": LazyCommand("commands.service.logs", "logs", "Fetch the logs of a service or task"),
+    "ls": LazyCommand("commands.service.commands", "ls", "List services", "list"),
+    "port-forward": LazyCommand("commands.service.port_forward", "port_forward", "Forward local ports to a task"),
+    "ps": LazyCommand("commands.service.commands", "ps", "List the tasks of one or more services"),
+    "rm": LazyCommand("commands.service.commands", "rm", "Remove one or more services", "remove"),
+    "rollback": LazyCommand("commands.service.update", "rollback", "Revert changes to a service's configuration"),
+    "scale": LazyCommand("commands.service.commands", "scale", "Scale one or multiple replicated services"),
+    "stats": LazyCommand("commands.service.stats", "stats", "Display resource usage of tasks on all nodes"),
+    "top": LazyCommand("commands.service.top", "top", "Display the running processes of tasks"),
+    "update": LazyCommand("commands.service.update", "update", "Update a service"),
+    "why": LazyCommand("commands.service.why", "why", "Show why tasks of a service do not run"),
 }
 _TASK = {
-    "inspect": Entry("commands.task", "inspect", "Display detailed information on one or more tasks"),
+    "inspect": LazyCommand("commands.task", "inspect", "Display detailed information on one or more tasks"),
 }
 _NETWORK = {
-    "capture": Entry("commands.network.capture", "capture", "Capture a network's packets on this host"),
-    "check": Entry("commands.network.check", "check", "Check, repair and probe networks on all hosts"),
-    "connect": Entry("commands.network.connect", "connect", "Connect a container to a network"),
-    "create": Entry("commands.network.commands", "create", "Create a network"),
-    "disconnect": Entry("commands.network.connect", "disconnect", "Disconnect a container from a network"),
-    "inspect": Entry(
+    "capture": LazyCommand("commands.network.capture", "capture", "Capture a network's packets on this host"),
+    "check": LazyCommand("commands.network.check", "check", "Check, repair and probe networks on all hosts"),
+    "connect": LazyCommand("commands.network.connect", "connect", "Connect a container to a network"),
+    "create": LazyCommand("commands.network.commands", "create", "Create a network"),
+    "disconnect": LazyCommand("commands.network.connect", "disconnect", "Disconnect a container from a network"),
+    "inspect": LazyCommand(
         "commands.network.commands", "inspect", "Display detailed information on one or more networks"
     ),
-    "ls": Entry("commands.network.commands", "ls", "List networks", "list"),
-    "prune": Entry("commands.network.commands", "prune", "Remove all unused networks"),
-    "rm": Entry("commands.network.commands", "rm", "Remove one or more networks", "remove"),
+    "ls": LazyCommand("commands.network.commands", "ls", "List networks", "list"),
+    "prune": LazyCommand("commands.network.commands", "prune", "Remove all unused networks"),
+    "rm": LazyCommand("commands.network.commands", "rm", "Remove one or more networks", "remove"),
 }
 _SECRET = {
-    "create": Entry(
+    "create": LazyCommand(
         "commands.secret_config.commands", "secret_create", "Create a secret from a file or STDIN as content"
     ),
-    "inspect": Entry(
+    "inspect": LazyCommand(
         "commands.secret_config.commands", "secret_inspect", "Display detailed information on one or more secrets"
     ),
-    "ls": Entry("commands.secret_config.commands", "secret_ls", "List secrets", "list"),
-    "rm": Entry("commands.secret_config.commands", "secret_rm", "Remove one or more secrets", "remove"),
-    "update": Entry("commands.secret_config.update", "secret_update", "Create a new version of a secret"),
+    "ls": LazyCommand("commands.secret_config.commands", "secret_ls", "List secrets", "list"),
+    "rm": LazyCommand("commands.secret_config.commands", "secret_rm", "Remove one or more secrets", "remove"),
+    "update": LazyCommand("commands.secret_config.update", "secret_update", "Create a new version of a secret"),
 }
 _CONFIG = {
-    "create": Entry("commands.secret_config.commands", "config_create", "Create a config from a file or STDIN"),
-    "inspect": Entry(
+    "create": LazyCommand(
+        "commands.secret_config.commands", "config_create", "Create a config from a file or STDIN"
+    ),
+    "inspect": LazyCommand(
         "commands.secret_config.commands", "config_inspect", "Display detailed information on one or more configs"
     ),
-    "ls": Entry("commands.secret_config.commands", "config_ls", "List configs", "list"),
-    "rm": Entry("commands.secret_config.commands", "config_rm", "Remove one or more configs", "remove"),
-    "update": Entry("commands.secret_config.update", "config_update", "Create a new version of a config"),
+    "ls": LazyCommand("commands.secret_config.commands", "config_ls", "List configs", "list"),
+    "rm": LazyCommand("commands.secret_config.commands", "config_rm", "Remove one or more configs", "remove"),
+    "update": LazyCommand("commands.secret_config.update", "config_update", "Create a new version of a config"),
 }
 _VOLUME = {
-    "adopt": Entry("commands.volume.commands", "adopt", "Make a slot use another node's copy of its volume"),
-    "backup": Entry("commands.backup.commands", "create", "Back up a volume"),
-    "failover": Entry(
+    "adopt": LazyCommand("commands.volume.commands", "adopt", "Make a slot use another node's copy of its volume"),
+    "backup": LazyCommand("commands.backup.commands", "create", "Back up a volume"),
+    "failover": LazyCommand(
         "commands.volume.failover",
         "failover",
         "Continue with a volume's standby, which may lack the latest writes",
     ),
-    "inspect": Entry("commands.volume.commands", "inspect", "Display detailed information on one or more volumes"),
-    "ls": Entry("commands.volume.commands", "ls", "List volumes of all nodes", "list"),
-    "move": Entry("commands.volume.move", "move", "Move a volume and its tasks to another node"),
-    "prune": Entry("commands.volume.commands", "prune", "Remove unused volumes"),
-    "restore": Entry("commands.backup.commands", "restore", "Create a volume from a backup or an archive"),
-    "restore-unsent": Entry(
+    "inspect": LazyCommand(
+        "commands.volume.commands", "inspect", "Display detailed information on one or more volumes"
+    ),
+    "ls": LazyCommand("commands.volume.commands", "ls", "List volumes of all nodes", "list"),
+    "move": LazyCommand("commands.volume.move", "move", "Move a volume and its tasks to another node"),
+    "prune": LazyCommand("commands.volume.commands", "prune", "Remove unused volumes"),
+    "restore": LazyCommand("commands.backup.commands", "restore", "Create a volume from a backup or an archive"),
+    "restore-unsent": LazyCommand(
         "commands.volume.unsent", "restore_unsent", "Go back to the data that a failover has left on a node"
     ),
-    "rm": Entry("commands.volume.commands", "rm", "Remove one or more volumes", "remove"),
-    "update": Entry("commands.volume.commands", "update", "Change the size or other settings of a volume"),
+    "rm": LazyCommand("commands.volume.commands", "rm", "Remove one or more volumes", "remove"),
+    "update": LazyCommand("commands.volume.commands", "update", "Change the size or other settings of a volume"),
 }
 _BACKUP = {
-    "download": Entry("commands.backup.commands", "download", "Save a backup as a tar archive"),
-    "ls": Entry("commands.backup.commands", "ls", "List backups", "list"),
-    "rm": Entry("commands.backup.commands", "rm", "Remove one or more backups", "remove"),
-    "verify": Entry("commands.backup.commands", "verify", "Read a backup and compare its checksums"),
-    "key": Entry("commands.backup.store", "key", "Print the recovery key"),
-    "recover": Entry("commands.backup.recover", "recover", "Restore the volumes of lost nodes"),
-    "store": Entry("commands.backup.store", "store", "Manage the S3 stores of backups"),
+    "download": LazyCommand("commands.backup.commands", "download", "Save a backup as a tar archive"),
+    "ls": LazyCommand("commands.backup.commands", "ls", "List backups", "list"),
+    "rm": LazyCommand("commands.backup.commands", "rm", "Remove one or more backups", "remove"),
+    "verify": LazyCommand("commands.backup.commands", "verify", "Read a backup and compare its checksums"),
+    "key": LazyCommand("commands.backup.store", "key", "Print the recovery key"),
+    "recover": LazyCommand("commands.backup.recover", "recover", "Restore the volumes of lost nodes"),
+    "store": LazyCommand("commands.backup.store", "store", "Manage the S3 stores of backups"),
 }
 _OPERATION = {
-    "cancel": Entry("commands.operation", "cancel", "Cancel one or more operations"),
-    "ls": Entry("commands.operation", "ls", "List operations", "list"),
-    "wait": Entry("commands.operation", "wait", "Show the progress of an operation until it ends"),
+    "cancel": LazyCommand("commands.operation", "cancel", "Cancel one or more operations"),
+    "ls": LazyCommand("commands.operation", "ls", "List operations", "list"),
+    "wait": LazyCommand("commands.operation", "wait", "Show the progress of an operation until it ends"),
 }
 _DOMAIN = {
-    "ca": Entry("commands.domain", "ca", "Print the root certificate of the swarm's CA for domains"),
-    "ls": Entry("commands.domain", "ls", "List domains and their certificates", "list"),
-    "release": Entry("commands.domain", "release", "Open protected paths that have lost their service"),
-    "renew": Entry("commands.domain", "renew", "Renew the certificate of one or more domains now"),
-    "zone": Entry("commands.zone", "zone", "Manage the DNS zones of domains"),
+    "ca": LazyCommand("commands.domain", "ca", "Print the root certificate of the swarm's CA for domains"),
+    "ls": LazyCommand("commands.domain", "ls", "List domains and their certificates", "list"),
+    "release": LazyCommand("commands.domain", "release", "Open protected paths that have lost their service"),
+    "renew": LazyCommand("commands.domain", "renew", "Renew the certificate of one or more domains now"),
+    "zone": LazyCommand("commands.zone", "zone", "Manage the DNS zones of domains"),
 }
 _IMAGE = {
-    "ls": Entry("commands.image", "ls", "List images of all nodes", "list"),
-    "prune": Entry("commands.image", "prune", "Remove unused images on all nodes"),
-    "push": Entry("commands.image", "push", "Send an image to all nodes"),
+    "ls": LazyCommand("commands.image", "ls", "List images of all nodes", "list"),
+    "prune": LazyCommand("commands.image", "prune", "Remove unused images on all nodes"),
+    "push": LazyCommand("commands.image", "push", "Send an image to all nodes"),
 }
 _CONTEXT = {
-    "create": Entry("commands.context", "create", "Create a context"),
-    "inspect": Entry(
+    "create": LazyCommand("commands.context", "create", "Create a context"),
+    "inspect": LazyCommand(
         "commands.context", "inspect_contexts", "Display detailed information on one or more contexts"
     ),
-    "ls": Entry("commands.context", "ls", "List contexts", "list"),
-    "rm": Entry("commands.context", "rm", "Remove one or more contexts", "remove"),
-    "show": Entry("commands.context", "show", "Print the name of the current context"),
-    "use": Entry("commands.context", "use", "Set the current context of pyswarm"),
+    "ls": LazyCommand("commands.context", "ls", "List contexts", "list"),
+    "rm": LazyCommand("commands.context", "rm", "Remove one or more contexts", "remove"),
+    "show": LazyCommand("commands.context", "show", "Print the name of the current context"),
+    "use": LazyCommand("commands.context", "use", "Set the current context of pyswarm"),
 }
 _NOTIFY = {
-    "add": Entry("commands.notify", "add", "Send the swarm's problems to a URL"),
-    "ls": Entry("commands.notify", "ls", "List the targets of notifications", "list"),
-    "rm": Entry("commands.notify", "rm", "Remove one or more targets", "remove"),
-    "silence": Entry("commands.notify", "silence", "Announce no problem for some time"),
-    "test": Entry("commands.notify", "test", "Send a test message from the leader"),
+    "add": LazyCommand("commands.notify", "add", "Send the swarm's problems to a URL"),
+    "ls": LazyCommand("commands.notify", "ls", "List the targets of notifications", "list"),
+    "rm": LazyCommand("commands.notify", "rm", "Remove one or more targets", "remove"),
+    "silence": LazyCommand("commands.notify", "silence", "Announce no problem for some time"),
+    "test": LazyCommand("commands.notify", "test", "Send a test message from the leader"),
 }
 _STACK = {
-    "config": Entry(
+    "config": LazyCommand(
         "commands.stack.commands", "config", "Outputs the final config file, after doing merges and interpolations"
     ),
-    "deploy": Entry("commands.stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"),
-    "ls": Entry("commands.stack.commands", "ls", "List stacks", "list"),
-    "ps": Entry("commands.stack.commands", "ps", "List the tasks in the stack"),
-    "rm": Entry("commands.stack.rm", "rm", "Remove one or more stacks", "remove down"),
-    "services": Entry("commands.stack.commands", "services", "List the services in the stack"),
+    "deploy": LazyCommand(
+        "commands.stack.deploy", "deploy", "Deploy a new stack or update an existing stack", "up"
+    ),
+    "ls": LazyCommand("commands.stack.commands", "ls", "List stacks", "list"),
+    "ps": LazyCommand("commands.stack.commands", "ps", "List the tasks in the stack"),
+    "rm": LazyCommand("commands.stack.rm", "rm", "Remove one or more stacks", "remove down"),
+    "services": LazyCommand("commands.stack.commands", "services", "List the services in the stack"),
 }
 _USER = {
-    "ca": Entry("commands.user", "ca", "Display or rotate the users' CA"),
-    "create": Entry("commands.user", "create", "Create a user, with a certificate for docker"),
-    "ls": Entry("commands.user", "ls", "List users", "list"),
-    "rm": Entry("commands.user", "rm", "Remove one or more users", "remove"),
-    "update": Entry("commands.user", "update", "Change a user's permissions, or renew the certificate"),
+    "ca": LazyCommand("commands.user", "ca", "Display or rotate the users' CA"),
+    "create": LazyCommand("commands.user", "create", "Create a user, with a certificate for docker"),
+    "ls": LazyCommand("commands.user", "ls", "List users", "list"),
+    "rm": LazyCommand("commands.user", "rm", "Remove one or more users", "remove"),
+    "update": LazyCommand("commands.user", "update", "Change a user's permissions, or renew the certificate"),
 }
 
 
@@ -188,19 +198,19 @@ _USER = {
     "pyswarm",
     cls=LazyGroup,
     entries={
-        "compose": Entry("commands.compose.group", "compose", "Run Compose projects on the swarm"),
-        "dashboard": Entry("dashboard.command", "dashboard", "Show the swarm in a web browser"),
-        "doctor": Entry("commands.doctor", "doctor", "Diagnose problems on this host"),
-        "events": Entry(
+        "compose": LazyCommand("commands.compose.group", "compose", "Run Compose projects on the swarm"),
+        "dashboard": LazyCommand("dashboard.command", "dashboard", "Show the swarm in a web browser"),
+        "doctor": LazyCommand("commands.doctor", "doctor", "Diagnose problems on this host"),
+        "events": LazyCommand(
             "commands.events", "events", "Get real time events from the swarm and from this host's engine"
         ),
-        "info": Entry("commands.system", "info", "Display system-wide information"),
-        "help": Entry("commands.help", "show_help", "Show help for a command"),
-        "login": Entry("commands.login", "login", "Log the swarm in to a registry"),
-        "logout": Entry("commands.login", "logout", "Log the swarm out of a registry"),
-        "status": Entry("commands.status", "status", "Show what is broken in the swarm, and what to do"),
-        "support": Entry("commands.support.command", "support", "Write an archive for a bug report"),
-        "version": Entry("commands.system", "version", "Show the version information"),
+        "info": LazyCommand("commands.system", "info", "Display system-wide information"),
+        "help": LazyCommand("commands.help", "show_help", "Show help for a command"),
+        "login": LazyCommand("commands.login", "login", "Log the swarm in to a registry"),
+        "logout": LazyCommand("commands.login", "logout", "Log the swarm out of a registry"),
+        "status": LazyCommand("commands.status", "status", "Show what is broken in the swarm, and what to do"),
+        "support": LazyCommand("commands.support.command", "support", "Write an archive for a bug report"),
+        "version": LazyCommand("commands.system", "version", "Show the version information"),
     },
     context_settings=_HELP,
     epilog="\b\nExample:\n  pyswarm swarm init --advertise-addr 192.0.2.1",

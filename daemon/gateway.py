@@ -14,7 +14,7 @@ from pyswarm.common.docker.raw_errors import raw_error
 from pyswarm.common.system.listener import BACKLOG, bind_socket
 from pyswarm.daemon.addresses import endpoint_of
 from pyswarm.daemon.children import Child
-from pyswarm.daemon.options import Options
+from pyswarm.daemon.options import DaemonOptions
 from pyswarm.daemon.state import Folders
 
 #: The gateway ends after this long without a connection.
@@ -28,7 +28,7 @@ class Gateway:
 
     def __init__(
         self,
-        options: Options,
+        options: DaemonOptions,
         containers: socket.socket,
         idle_s: float = IDLE_S,
         manager_idle_s: float = MANAGER_IDLE_S,

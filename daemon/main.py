@@ -27,7 +27,7 @@ from pyswarm.daemon.gateway import Gateway
 from pyswarm.daemon.membership.init_join_leave import NodeService
 from pyswarm.daemon.membership.preflight import check_root
 from pyswarm.daemon.metricsserver import MetricsServer
-from pyswarm.daemon.options import Options, parse_args
+from pyswarm.daemon.options import DaemonOptions, parse_args
 from pyswarm.daemon.state import Folders
 from pyswarm.overlay.api import remove_saved_rules
 
@@ -55,7 +55,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         sys.exit(1)
 
 
-async def run(options: Options) -> None:
+async def run(options: DaemonOptions) -> None:
     """Runs until SIGTERM or SIGINT, or until a part fails."""
     notify = notify_socket()
     folders = Folders(options.data_dir, options.run_dir)

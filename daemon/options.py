@@ -37,7 +37,7 @@ _INTERFACE = re.compile(r"[^\s/:\"']{1,15}")
 _MAX_DNS = 3
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
+class DaemonOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a daemon.
 
     Those from ``advertise_addr`` to ``default_addr_pool_mask_length`` are defaults for ``swarm init`` and ``swarm
@@ -212,7 +212,7 @@ class _Option(NamedTuple):
 
     @property
     def described(self) -> str:
-        default = getattr(Options(), self.field)
+        default = getattr(DaemonOptions(), self.field)
         return f"{self.help} [{default}]" if default else self.help
 
     def parse(self, text: str) -> Any:
@@ -296,7 +296,7 @@ class _OptionParser(argparse.ArgumentParser):
         self.exit(2, f"{self.prog}: {message}\n")
 
 
-def parse_args(argv: Sequence[str]) -> Options:
+def parse_args(argv: Sequence[str]) -> DaemonOptions:
     """Returns the options that the command line and the configuration file give.
 
     Ends the process with one line and exit code 2 when they are wrong.
@@ -308,7 +308,7 @@ def parse_args(argv: Sequence[str]) -> Options:
         sys.exit(2)
 
 
-def options_of(argv: Sequence[str]) -> Options:
+def options_of(argv: Sequence[str]) -> DaemonOptions:
     """Does the same, but raises InvalidArgument for what is wrong in the file."""
     given = {name: value for name, value in vars(_parser().parse_args(argv)).items() if value is not None}
     path = given.pop("config", None)
@@ -317,7 +317,7 @@ def options_of(argv: Sequence[str]) -> Options:
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
     # On a terminal, log lines would appear amid the output of the commands that people type there.
     usual = {"log_level": "warning"} if sys.stderr.isatty() else {}
-    options = Options(**{**usual, **written, **given})
+    options = DaemonOptions(**{**usual, **written, **given})
     for name, text in _contradictions(options):
         if name.replace("-", "_") in written and name.replace("-", "_") not in given:
             raise file.wrong(name, text)
@@ -383,7 +383,7 @@ def _values_of(file: ConfigFile) -> dict[str, Any]:
     return found
 
 
-def _contradictions(options: Options) -> Sequence[tuple[str, str]]:
+def _contradictions(options: DaemonOptions) -> Sequence[tuple[str, str]]:
     """Returns which options do not fit the others, and why."""
     tls = {"tlscacert": options.tlscacert, "tlscert": options.tlscert, "tlskey": options.tlskey}
     if options.api_addr:

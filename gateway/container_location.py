@@ -12,7 +12,7 @@ from pyswarm.proto.control.client import ControlClient
 EXEC_CREATE_TIMEOUT_S = 60.0
 
 
-class Location(NamedTuple):
+class ContainerLocation(NamedTuple):
     """A container as its engine knows it."""
 
     task: Task
@@ -20,13 +20,13 @@ class Location(NamedTuple):
     container: str
 
 
-async def locate(backend: Backend, info: NodeInfo, ref: str) -> Location | None:
+async def locate(backend: Backend, info: NodeInfo, ref: str) -> ContainerLocation | None:
     """Where the cluster has the container; None if it does not know it. Raises Unavailable when its node cannot be
     reached."""
     task = await task_of(await backend.control(info), ref)
     if task is None:
         return None
-    return Location(task, await engine_of(backend, info, task.node_id), container_of(task))
+    return ContainerLocation(task, await engine_of(backend, info, task.node_id), container_of(task))
 
 
 async def engine_of(backend: Backend, info: NodeInfo, node_id: str) -> str:

@@ -8,7 +8,7 @@ Entry = TypeVar("Entry")
 Term = TypeVar("Term", bound=Hashable)
 
 
-class Index(Generic[Key, Entry, Term]):
+class TermIndex(Generic[Key, Entry, Term]):
     """The entries of a mapping by their terms, such as names. ``terms_of`` returns those of an entry."""
 
     def __init__(self, terms_of: Callable[[Entry], Iterable[Term]]) -> None:

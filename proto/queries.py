@@ -26,12 +26,12 @@ from pyswarm.common.types import (
     VolumeQuery,
 )
 from pyswarm.common.types.baseline import FilesQuery
-from pyswarm.common.types.domain_status import Listener
+from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.execs import ContainerSignal
 from pyswarm.common.types.hosts import PathInfo, PathState
 from pyswarm.common.types.image import ImageInventory, WantedImage
 from pyswarm.common.types.netcheck import NodeReport
-from pyswarm.common.types.operation import JobOrder, JobStatus
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.paths import ProbedPaths
 from pyswarm.common.types.synchronous import SyncOrder
 from pyswarm.common.types.usage import Sample, SamplePage, SampleQuery
@@ -82,7 +82,7 @@ FOREIGN_USE = Query("volume.foreign-use", list[str], dict[str, ForeignUse])
 COMPARE_FILES = Query("volume.compare", FilesQuery, bytes)
 #: Takes all of the node's orders. The node answers at once, and reports the results (``proto.synchronous``).
 ORDER_COPIES = Query("volume.synchronous", list[SyncOrder], _EMPTY)
-RUN_JOB = Query("job.run", JobOrder, JobStatus)
+RUN_JOB = Query("job.run", JobOrder, NodeJobStatus)
 REQUEST_REPOSITORY = Query("repository.request", DiskRequest, _EMPTY)
 
 FIND_IMAGE = Query("image.find", ImageQuery, ImageCopy)
@@ -103,7 +103,7 @@ CHECK_NETWORKS = Query("network.check", NetworkCheckQuery, NodeReport)
 NETWORK_PATHS = Query("network.paths", _EMPTY, ProbedPaths)
 
 #: Takes a container's id.
-CONTAINER_LISTENERS = Query("container.listeners", str, list[Listener])
+CONTAINER_LISTENERS = Query("container.listeners", str, list[ListeningPort])
 #: Takes the address of the manager that the node is to connect to.
 LINK_ENGINE = Query("engine.link", str, _EMPTY)
 SIGNAL_EXEC = Query("exec.signal", ExecSignal, _EMPTY)

@@ -19,7 +19,7 @@ from pyswarm.agent.queryhandlers import QueryHandlers
 from pyswarm.common.drbd.replication_network import REPLICATION_SUBNET
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import Clock
-from pyswarm.common.types.domain_status import Listener
+from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.node import MAX_LISTENING
 from pyswarm.overlay.api import PROXY_UID, RELAY_UID, RESOLVER_ADDR, OverlayError, tcp_listeners
 from pyswarm.proto import queries
@@ -122,7 +122,7 @@ def _read_list(protocol: str, name: str) -> list[BoundSocket]:
     return list(bound_sockets(protocol, _lines(_PROC / name)))
 
 
-def container_listeners(pid: int) -> set[Listener]:
+def container_listeners(pid: int) -> set[ListeningPort]:
     """The listening TCP sockets in the network namespace of a process. Blocks."""
     return set(_listeners(pid, "tcp"))
 
@@ -133,10 +133,10 @@ def reachable_ports(pid: int, protocols: Iterable[str]) -> set[tuple[str, int]]:
     return {(protocol, one.port) for protocol in known for one in _listeners(pid, protocol) if not one.is_loopback}
 
 
-def _listeners(pid: int, protocol: str) -> Iterator[Listener]:
+def _listeners(pid: int, protocol: str) -> Iterator[ListeningPort]:
     for name in (protocol, f"{protocol}6"):
         for addr, port, _uid, _inode in _rows(protocol, _lines(Path(f"/proc/{pid}/net/{name}"))):
-            yield Listener(port, bool(_LOOPBACK.fullmatch(addr)))
+            yield ListeningPort(port, bool(_LOOPBACK.fullmatch(addr)))
 
 
 def _lines(path: Path) -> Iterator[str]:
@@ -170,7 +170,7 @@ class ListeningPorts:
 def register_listeners_query(handlers: QueryHandlers, engine: Engine) -> None:
     """Lets the leader ask on which ports a container listens."""
 
-    async def listeners(container_id: str) -> list[Listener]:
+    async def listeners(container_id: str) -> list[ListeningPort]:
         container = await engine.inspect(container_id)
         if not container.running:
             raise Unavailable("the container does not run")

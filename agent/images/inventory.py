@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine import Engine, NoSuchImage
 from pyswarm.agent.images.cleanup import is_low_on_space
 from pyswarm.agent.images.owned import superseded
-from pyswarm.agent.images.transfer import MOST_REMEMBERED, Progress, SwarmImages
+from pyswarm.agent.images.transfer import MOST_REMEMBERED, SwarmImages, TransferProgress
 from pyswarm.common.errors import FailedPrecondition, PyswarmError
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.runtime.recent import remember
@@ -32,7 +32,7 @@ class NodeImages:
         self._engine = engine
         self._images = images
         #: By name and key. One that has arrived is in the engine's list instead.
-        self._fetching: dict[tuple[str, str], Progress] = {}
+        self._fetching: dict[tuple[str, str], TransferProgress] = {}
         #: For how long the last refused pull of an image was reported, by its name.
         self._refused_for_s: dict[str, float] = {}
         #: One pull at a time, so that each sees the space that the one before has left.
@@ -61,10 +61,10 @@ class NodeImages:
         """Begins to get the images that are not on their way yet."""
         for image in images:
             if (image.name, image.key) not in self._fetching:
-                progress = self._fetching[image.name, image.key] = Progress(state=COMING)
+                progress = self._fetching[image.name, image.key] = TransferProgress(state=COMING)
                 self._images.tasks.spawn(self._fetch(image, progress), "fetch")
 
-    async def _fetch(self, image: WantedImage, progress: Progress) -> None:
+    async def _fetch(self, image: WantedImage, progress: TransferProgress) -> None:
         try:
             async with nullcontext() if image.key else self._pulling:
                 await self._get(image, progress)
@@ -80,7 +80,7 @@ class NodeImages:
         finally:
             del self._fetching[image.name, image.key]
 
-    async def _get(self, image: WantedImage, progress: Progress) -> None:
+    async def _get(self, image: WantedImage, progress: TransferProgress) -> None:
         store = self._engine.image_store
         space = await store.space()
         if space is not None and space.free_bytes < 2 * image.size_bytes + KEEP_FREE_BYTES:

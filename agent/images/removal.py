@@ -12,7 +12,7 @@ from pyswarm.agent.engine import ImageStore
 from pyswarm.agent.engine.localimages import ancestors_of
 from pyswarm.agent.images.owned import OwnedImages, superseded
 from pyswarm.common.docker.image import built_name, with_tag
-from pyswarm.common.docker.image_needs import Need, spared
+from pyswarm.common.docker.image_needs import NeededImage, spared
 from pyswarm.common.errors import NodeRemoved, PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import ImageFilter, ImageInfo, ImagesPruned, Task
@@ -114,10 +114,10 @@ class ImageRemoval:
         raise Unavailable(f"cannot find out which images services need: {failure}; try again later")
 
 
-def _needs_of(tasks: Iterable[Task]) -> list[Need]:
+def _needs_of(tasks: Iterable[Task]) -> list[NeededImage]:
     """The images without a registry's digest that tasks run, or are about to."""
     return [
-        Need(task.service_name, with_tag(name), task.image_key)
+        NeededImage(task.service_name, with_tag(name), task.image_key)
         for task in tasks
         if task.is_wanted and not task.is_attachment and "@" not in (name := task.spec.container_spec.image)
     ]

@@ -101,7 +101,7 @@ class SwarmImages:
         #: What the names of images meant last, by the service and the version of its spec.
         self._keys: dict[tuple[str, int], str] = {}
         #: By the ids of pushes, the oldest first.
-        self._pushed: dict[str, Progress] = {}
+        self._pushed: dict[str, TransferProgress] = {}
 
     async def stop(self) -> None:
         """Ends what is being sent."""
@@ -152,7 +152,7 @@ class SwarmImages:
         name = task.spec.container_spec.image
         try:
             wanted = pb.DescribeImageRequest(image=name, task_id=task.id, key=task.image_key)
-            return await self._take(wanted, Progress(), named=named)
+            return await self._take(wanted, TransferProgress(), named=named)
         except NotFound as exc:
             now_s = self.clock.monotonic()
             self._absent = {known: why for known, why in self._absent.items() if now_s < why[0]}
@@ -160,7 +160,7 @@ class SwarmImages:
             raise
 
     async def _take(
-        self, wanted: pb.DescribeImageRequest, progress: "Progress", *, named: bool = True
+        self, wanted: pb.DescribeImageRequest, progress: "TransferProgress", *, named: bool = True
     ) -> ReceivedImage:
         """Gets an image from a manager. Whoever calls it holds ``_taking``."""
         managers = self._managers(wanted.image)
@@ -190,7 +190,7 @@ class SwarmImages:
         key = self.brought.key(with_tag(name)) if "@" in name else ""
         return await self._store.find(name_in_store(name), key) if key else None
 
-    async def take_copy(self, image: WantedImage, progress: "Progress") -> None:
+    async def take_copy(self, image: WantedImage, progress: "TransferProgress") -> None:
         """Gets an image that no task needs here yet. An image that was made or loaded here keeps the name, and a
         copy for a rollback never gets the name."""
         async with self._taking:
@@ -206,13 +206,13 @@ class SwarmImages:
         """How far an image is that this node was told to have. The first question begins to get it."""
         progress = self._pushed.get(query.push_id)
         if progress is None:
-            progress = self._pushed[query.push_id] = Progress()
+            progress = self._pushed[query.push_id] = TransferProgress()
             for earlier in list(self._pushed)[:-MOST_REMEMBERED]:
                 del self._pushed[earlier]
             self.tasks.spawn(self._arrive(query, progress), "push")
         return progress.arrival()
 
-    async def _arrive(self, query: ImageQuery, progress: "Progress") -> None:
+    async def _arrive(self, query: ImageQuery, progress: "TransferProgress") -> None:
         progress.error = "internal error of the agent"
         try:
             image = await self._store.find(query.name)
@@ -280,7 +280,7 @@ class SwarmImages:
 
 
 @dataclass
-class Progress:
+class TransferProgress:
     """How much has come of the layers that this host lacks."""
 
     state: str = COMING
@@ -307,7 +307,7 @@ class _Supplier:
         managers: Sequence[str],
         wanted: pb.DescribeImageRequest,
         clock: Clock,
-        progress: Progress,
+        progress: TransferProgress,
     ) -> None:
         self._identity = identity
         self._managers = list(managers)

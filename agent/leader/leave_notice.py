@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pyswarm.agent.leader.session import connected
-from pyswarm.agent.tasks.reports import Report, fitting, updates
+from pyswarm.agent.tasks.reports import TaskReport, fitting, updates
 from pyswarm.common.errors import PermissionDenied, PyswarmError, Unavailable
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import TaskStatus
@@ -25,7 +25,7 @@ async def send_leave_notice(
 ) -> str:
     """Tells the leader that this node has left, with the last statuses of its tasks. Returns why that failed, or
     an empty string."""
-    last = fitting(((task_id, Report(status)) for task_id, status in statuses.items()), _MAX_UPDATES)
+    last = fitting(((task_id, TaskReport(status)) for task_id, status in statuses.items()), _MAX_UPDATES)
     request = pb.LeaveClusterRequest(updates=updates(last))
 
     async def leave(addr: str) -> None:

@@ -16,8 +16,8 @@ from pyswarm.agent.images.transfer import manager_order
 from pyswarm.agent.leader.applied import AppliedFence
 from pyswarm.agent.leader.late_replies import unless_replaced
 from pyswarm.agent.metrics import AgentMetrics
-from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, Report, StatusReports, updates
-from pyswarm.agent.tasks.worker import Assignment, Removal
+from pyswarm.agent.tasks.reports import REFUSED_AGAIN_S, StatusReports, TaskReport, updates
+from pyswarm.agent.tasks.worker import Assignment, RemovedObject
 from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import (
     FailedPrecondition,
@@ -82,7 +82,7 @@ class Assignee(Protocol):
         """Takes changes to the set."""
         ...
 
-    def acknowledged(self, batch: Sequence[tuple[str, Report]]) -> None:
+    def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
         """Notes that the leader has these reports."""
         ...
 
@@ -413,7 +413,7 @@ class LeaderSession:
             self._reports.again()
             await self._clock.sleep(REFUSED_AGAIN_S)
 
-    async def _report(self, stub: Any, session_id: str, batch: list[tuple[str, Report]]) -> None:
+    async def _report(self, stub: Any, session_id: str, batch: list[tuple[str, TaskReport]]) -> None:
         request = pb.UpdateTaskStatusRequest(session_id=session_id, updates=updates(batch))
         try:
             await stub.UpdateTaskStatus(request, timeout=REPLY_TIMEOUT_S)
@@ -449,7 +449,7 @@ async def connected(channel: grpc.aio.Channel) -> None:
 def decoded(change: pb.AssignmentChange) -> Assignment | None:
     """Decodes one change; None, with a line in the log, if it cannot be read."""
     if change.action == pb.AssignmentChange.REMOVE:
-        return Removal(change.kind, change.id)
+        return RemovedObject(change.kind, change.id)
     if change.kind not in _ASSIGNED_TYPES:
         log.warning("unknown kind of assignment", kind=change.kind, id=change.id)
         return None

@@ -72,7 +72,7 @@ class DropNetwork(msgspec.Struct, frozen=True):
 Change = PutTask | DropTask | PutNetwork | DropNetwork
 
 
-class Contents(msgspec.Struct, frozen=True):
+class DatabaseContents(msgspec.Struct, frozen=True):
     """Everything in the database."""
 
     records: tuple[TaskRecord, ...] = ()
@@ -88,7 +88,7 @@ class TaskDB:
         #: Whether the file could only be read. Each ``write`` then tries to open it for writing.
         self.is_read_only = False
 
-    def open(self) -> Contents:
+    def open(self) -> DatabaseContents:
         """Opens the file and reads everything. A damaged file is moved aside, and an empty one takes its place."""
         try:
             return self._open_or_read()
@@ -100,7 +100,7 @@ class TaskDB:
             log.error("the task database is corrupt; moving it aside", moved_to=str(aside), reason=str(exc))
             return self._open_or_read()
 
-    def _open_or_read(self) -> Contents:
+    def _open_or_read(self) -> DatabaseContents:
         try:
             return _contents(self._connect())
         except (sqlite3.OperationalError, OSError):
@@ -120,16 +120,16 @@ class TaskDB:
         connection.execute(f"PRAGMA user_version={SCHEMA_VERSION}")
         return connection
 
-    def _read_without_writing(self) -> Contents:
+    def _read_without_writing(self) -> DatabaseContents:
         """Even for reading, SQLite creates a log and an index of it. An exclusive connection needs no index file.
         An immutable one needs neither, but would miss the changes in a log that a killed agent has left."""
         if not self._path.exists():
-            return Contents()
+            return DatabaseContents()
         has_log = self._path.with_name(f"{self._path.name}-wal").exists()
         uri = self._path.absolute().as_uri() + ("" if has_log else "?immutable=1")
         with closing(sqlite3.connect(uri, uri=True)) as connection:
             connection.execute("PRAGMA locking_mode=EXCLUSIVE")
-            return _contents(connection) if _check(connection) else Contents()
+            return _contents(connection) if _check(connection) else DatabaseContents()
 
     def explain(self, error: Exception) -> str:
         """Why a write has failed. On a full disk, SQLite often says no more than "disk I/O error"."""
@@ -185,7 +185,7 @@ def _check(connection: sqlite3.Connection) -> bool:
     return bool(version)
 
 
-def _contents(connection: sqlite3.Connection) -> Contents:
+def _contents(connection: sqlite3.Connection) -> DatabaseContents:
     records = tuple(
         TaskRecord(
             task=msgspec.msgpack.decode(task, type=Task),
@@ -198,7 +198,7 @@ def _contents(connection: sqlite3.Connection) -> Contents:
         msgspec.msgpack.decode(network.removeprefix(_ENCRYPTED), type=Network)
         for (network,) in connection.execute("SELECT network FROM networks")
     )
-    return Contents(records, networks)
+    return DatabaseContents(records, networks)
 
 
 def _kept(task: Task) -> Task:
@@ -251,7 +251,7 @@ class TaskJournal:
         self._progress = asyncio.Condition()
         self._work = asyncio.Event()
 
-    async def open(self) -> Contents:
+    async def open(self) -> DatabaseContents:
         """Reads what an earlier agent left, and starts to write."""
         contents = await asyncio.get_running_loop().run_in_executor(self._executor, self._db.open)
         if self._db.is_read_only:

@@ -9,7 +9,7 @@ import msgspec
 from pyswarm.agent.engine import ContainerInfo
 from pyswarm.agent.tasks.context import NodeContext
 from pyswarm.agent.tasks.db import PutTask, TaskRecord
-from pyswarm.agent.tasks.reports import Report
+from pyswarm.agent.tasks.reports import TaskReport
 from pyswarm.common.types import Task, TaskState, TaskStatus, timestamp
 from pyswarm.common.types.task import ContainerTraits
 
@@ -40,11 +40,11 @@ class TaskDriver:
         return self.record.status.state
 
     @property
-    def report(self) -> Report:
+    def report(self) -> TaskReport:
         """What to tell the managers."""
         known = {attached.network_id: attached.mac for attached in self.task.networks}
         status = msgspec.structs.replace(self.record.status, image_port=self._image_port, traits=self._traits)
-        return Report(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
+        return TaskReport(status, {id_: mac for id_, mac in self._macs.items() if known.get(id_) != mac})
 
     @property
     def given_up(self) -> bool:

@@ -27,7 +27,7 @@ REFUSED_AGAIN_S = 30.0
 _OVERHEAD_BYTES = 64
 
 
-class Report(msgspec.Struct, frozen=True):
+class TaskReport(msgspec.Struct, frozen=True):
     """The report of one task. ``macs`` are its container's MAC addresses that managers do not know, by network
     id."""
 
@@ -35,9 +35,9 @@ class Report(msgspec.Struct, frozen=True):
     macs: Mapping[str, str] = {}
 
 
-def fitting(items: Iterable[tuple[str, Report]], count: int = BATCH_SIZE) -> list[tuple[str, Report]]:
+def fitting(items: Iterable[tuple[str, TaskReport]], count: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
     """As many of ``items``, from the first on, as fit into one message; at least one."""
-    batch: list[tuple[str, Report]] = []
+    batch: list[tuple[str, TaskReport]] = []
     size = 0
     for task_id, report in items:
         size += len(msgspec.msgpack.encode(report)) + len(task_id) + _OVERHEAD_BYTES
@@ -47,7 +47,7 @@ def fitting(items: Iterable[tuple[str, Report]], count: int = BATCH_SIZE) -> lis
     return batch
 
 
-def updates(batch: Iterable[tuple[str, Report]]) -> list[pb.TaskStatusUpdate]:
+def updates(batch: Iterable[tuple[str, TaskReport]]) -> list[pb.TaskStatusUpdate]:
     """The batch as the fields of a message."""
     return [
         pb.TaskStatusUpdate(task_id=task_id, status=msgspec.msgpack.encode(report.status), macs=report.macs)
@@ -59,11 +59,11 @@ class StatusReports:
     """The reports that have not been acknowledged yet. One sender takes from it."""
 
     def __init__(self) -> None:
-        self._pending: dict[str, Report] = {}
-        self._refused: dict[str, Report] = {}
+        self._pending: dict[str, TaskReport] = {}
+        self._refused: dict[str, TaskReport] = {}
         self._any = asyncio.Event()
 
-    def put(self, task_id: str, report: Report) -> None:
+    def put(self, task_id: str, report: TaskReport) -> None:
         """Sends this report; it takes the place of an older one that still waits."""
         self._refused.pop(task_id, None)
         self._pending[task_id] = report
@@ -91,11 +91,11 @@ class StatusReports:
             return URGENT_WINDOW_S
         return PASSING_WINDOW_S if states <= PASSING else BATCH_WINDOW_S
 
-    def batch(self, size: int = BATCH_SIZE) -> list[tuple[str, Report]]:
+    def batch(self, size: int = BATCH_SIZE) -> list[tuple[str, TaskReport]]:
         """The oldest reports that wait."""
         return fitting(self._pending.items(), size)
 
-    def refused(self, task_id: str, report: Report) -> None:
+    def refused(self, task_id: str, report: TaskReport) -> None:
         """Sets aside a report that the leader refused, for ``again``, unless it has changed since."""
         if self._pending.get(task_id) is report:
             del self._pending[task_id]
@@ -107,7 +107,7 @@ class StatusReports:
         for task_id, report in refused.items():
             self.put(task_id, report)
 
-    def acknowledged(self, batch: list[tuple[str, Report]]) -> None:
+    def acknowledged(self, batch: list[tuple[str, TaskReport]]) -> None:
         """Drops these reports, unless they have changed since."""
         for task_id, report in batch:
             if self._pending.get(task_id) is report:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 import msgspec
 
 from pyswarm.agent.engine import Attachment, ContainerInfo, Engine, EngineEvent
-from pyswarm.agent.host.usage.sampler import RunningContainer
+from pyswarm.agent.host.usage.sampler import SampledContainer
 from pyswarm.agent.images.task_images import TaskImages
 from pyswarm.agent.images.transfer import SwarmImages
 from pyswarm.agent.logs import LogFeed
@@ -18,9 +18,9 @@ from pyswarm.agent.secrets.files import TaskFiles
 from pyswarm.agent.tasks.attachments import AttachmentManager
 from pyswarm.agent.tasks.binds import BindSources
 from pyswarm.agent.tasks.context import NodeContext
-from pyswarm.agent.tasks.db import Contents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
+from pyswarm.agent.tasks.db import DatabaseContents, DropNetwork, PutNetwork, PutTask, TaskJournal, TaskRecord
 from pyswarm.agent.tasks.manager import TaskManager
-from pyswarm.agent.tasks.reports import Report, StatusReports
+from pyswarm.agent.tasks.reports import StatusReports, TaskReport
 from pyswarm.agent.tasks.sidecars import SharedNetworks
 from pyswarm.agent.tasks.transitions import may_be_outdated, stopped
 from pyswarm.agent.volumes.local.host import HostVolumes
@@ -39,7 +39,7 @@ log = get_logger("agent")
 _GRACE_S = 10.0
 
 
-class Removal(msgspec.Struct, frozen=True):
+class RemovedObject(msgspec.Struct, frozen=True):
     """An object this node no longer has to know."""
 
     kind: str
@@ -53,7 +53,7 @@ class UnremovedObjects(msgspec.Struct, frozen=True):
     networks: list[str]
 
 
-Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate | Removal
+Assignment = Task | Network | Secret | Config | ProxySettings | ProxyCertificate | RemovedObject
 
 
 class Worker:
@@ -120,10 +120,10 @@ class Worker:
         """The last observed status of each task."""
         return {task_id: manager.record.status for task_id, manager in self._managers.items()}
 
-    def running_containers(self) -> list[RunningContainer]:
+    def running_containers(self) -> list[SampledContainer]:
         """The containers of services' tasks that run."""
         return [
-            RunningContainer(container.id, container.pid, manager.task.service_id)
+            SampledContainer(container.id, container.pid, manager.task.service_id)
             for manager in self._managers.values()
             if isinstance(manager, TaskManager) and (container := manager.running_container) is not None
         ]
@@ -135,7 +135,7 @@ class Worker:
 
     # --- from the database ---
 
-    def load(self, contents: Contents) -> None:
+    def load(self, contents: DatabaseContents) -> None:
         """Continues with what an earlier agent left. Nothing is started or stopped before ``complete``."""
         for network in contents.networks:
             self._known_networks.add(network.id)
@@ -152,10 +152,10 @@ class Worker:
         objects = list(assignments)
         tasks = {item.id for item in objects if isinstance(item, Task)}
         networks = {item.id for item in objects if isinstance(item, Network)}
-        removals = [Removal("task", task_id) for task_id in self._managers if task_id not in tasks]
-        removals += [Removal("network", network_id) for network_id in self._known_networks - networks]
+        removals = [RemovedObject("task", task_id) for task_id in self._managers if task_id not in tasks]
+        removals += [RemovedObject("network", network_id) for network_id in self._known_networks - networks]
         files = {key_of(item) for item in objects if isinstance(item, (Secret, Config))}
-        removals += [Removal(*key) for key in self._files.known - files]
+        removals += [RemovedObject(*key) for key in self._files.known - files]
         self._proxy.clear()
         await self._apply([*objects, *removals])
         first, self._allowed = not self._allowed, True
@@ -189,19 +189,19 @@ class Worker:
                 case Task():
                     new.append(TaskRecord(task=item, status=item.status, reported=True))
                     mark = self._journal.save(PutTask(new[-1]))
-                case Removal("task", task_id):
+                case RemovedObject("task", task_id):
                     self._reports.forget(task_id)
                     if (manager := self._managers.get(task_id)) is not None:
                         manager.drop()
-                case Removal("network", network_id):
+                case RemovedObject("network", network_id):
                     self._known_networks.discard(network_id)
                     self._networks.forget(network_id)
                     mark = self._journal.save(DropNetwork(network_id))
-                case Removal("secret" | "config" as kind, object_id):
+                case RemovedObject("secret" | "config" as kind, object_id):
                     self._files.forget(kind, object_id)
-                case Removal(kind, name) if kind in (SETTINGS_KIND, CERTIFICATE_KIND):
+                case RemovedObject(kind, name) if kind in (SETTINGS_KIND, CERTIFICATE_KIND):
                     self._proxy.forget(kind, name)
-                case Removal():
+                case RemovedObject():
                     log.warning("unknown kind of assignment", kind=item.kind)
         self._proxy.commit()
         # Stored before anything is done about it, so that the agent knows of every container it creates. A full
@@ -373,7 +373,7 @@ class Worker:
         self._managers.pop(task_id, None)
         self._reports.forget(task_id)
 
-    def acknowledged(self, batch: Sequence[tuple[str, Report]]) -> None:
+    def acknowledged(self, batch: Sequence[tuple[str, TaskReport]]) -> None:
         """Stores that the leader has these reports."""
         for task_id, report in batch:
             manager = self._managers.get(task_id)

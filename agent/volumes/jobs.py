@@ -19,9 +19,9 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, JobStatus, StreamEnd
+from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, NodeJobStatus, StreamEnd
 from pyswarm.proto import queries
-from pyswarm.proto.jobs import NOTHING, Action, Request, Result
+from pyswarm.proto.jobs import NOTHING, JobKind, Request, Result
 from pyswarm.proto.streams import ByteStream, connect_peer
 
 log = get_logger("jobs")
@@ -32,7 +32,7 @@ POLL_S = 1.0
 LEASE_S = 180.0
 
 
-class Held(AsyncExitStack):
+class HeldResources(AsyncExitStack):
     """What a job leaves open for the next one of its operation. A cleanup or the lease's end closes it."""
 
     value: object = None
@@ -47,7 +47,7 @@ class Job(Generic[Request]):
         self._identity = identity
         self._done_bytes = self._total_bytes = 0
         self._stream: ByteStream | None = None
-        self.held = Held()
+        self.held = HeldResources()
 
     @property
     def operation_id(self) -> str:
@@ -75,10 +75,10 @@ class Job(Generic[Request]):
         async with connect_peer(self._identity(), end) as self._stream:
             yield self._stream
 
-    def status(self) -> JobStatus:
+    def status(self) -> NodeJobStatus:
         """The progress so far."""
         moved = self._stream.sent_bytes + self._stream.received_bytes if self._stream is not None else 0
-        return JobStatus(done_bytes=self._done_bytes or moved, total_bytes=self._total_bytes)
+        return NodeJobStatus(done_bytes=self._done_bytes or moved, total_bytes=self._total_bytes)
 
 
 Handler = Callable[[Job[Request]], Awaitable[Result]]
@@ -93,7 +93,7 @@ class _Started:
         self.sequence = sequence
         self.job = job
         self.asked_s = 0.0
-        self.outcome: JobStatus | None = None
+        self.outcome: NodeJobStatus | None = None
         self.ended = asyncio.Event()
         self.replaced = asyncio.Event()
 
@@ -113,7 +113,7 @@ class Jobs:
         """Lets the leader order jobs."""
         handlers.register(queries.RUN_JOB, self.run)
 
-    def register(self, action: Action[Request, Result], handler: Handler[Request, Result]) -> None:
+    def register(self, action: JobKind[Request, Result], handler: Handler[Request, Result]) -> None:
         """Has ``handler`` do the jobs of this action. A retryable error has the step repeated; any other fails the
         operation."""
 
@@ -126,7 +126,7 @@ class Jobs:
         """Cancels all jobs."""
         await self._tasks.stop()
 
-    async def run(self, order: JobOrder) -> JobStatus:
+    async def run(self, order: JobOrder) -> NodeJobStatus:
         """Starts the job unless that was done, and returns its status."""
         started = self._started.get(order.key)
         if started is not None and started.sequence > order.sequence:
@@ -161,13 +161,13 @@ class Jobs:
             await own.job.held.aclose()
 
 
-def _end(started: _Started, work: asyncio.Task[JobStatus]) -> None:
-    cancelled = JobStatus(ended=True, error="the job was interrupted", error_code=Unavailable.code)
+def _end(started: _Started, work: asyncio.Task[NodeJobStatus]) -> None:
+    cancelled = NodeJobStatus(ended=True, error="the job was interrupted", error_code=Unavailable.code)
     started.outcome = cancelled if work.cancelled() else work.result()
     started.ended.set()
 
 
-async def _outcome(action: str, handler: _Work, job: Job[Any]) -> JobStatus:
+async def _outcome(action: str, handler: _Work, job: Job[Any]) -> NodeJobStatus:
     result, error, code = b"", "", ""
     try:
         result = await handler(job)

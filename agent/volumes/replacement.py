@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.replicas import remove_drbd_files
 from pyswarm.agent.volumes.paths.swaps import PathSwaps
-from pyswarm.agent.volumes.replication.records import Record, Records
+from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
 from pyswarm.common.errors import FailedPrecondition, NotFound, PyswarmError, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import exchange_durably, rename_durably
@@ -93,7 +93,7 @@ class Replacements:
         if await self._inode(swap, source) != swap.inode:
             raise NotFound(f"the new data of volume {swap.name} was removed")
         if swap.is_sized and self._store.get(source).file_system == BTRFS:
-            await Records(self._store).write(source, Record(uid=swap.uid, name=swap.name, epoch=swap.epoch))
+            await Records(self._store).write(source, ReplicaRecord(uid=swap.uid, name=swap.name, epoch=swap.epoch))
         async with self._store.lock(swap.name):
             if not await self._inode(swap, swap.name) or await self._is_placeholder(swap.name, operation_id):
                 await self._rename(swap, source, swap.name, {**swap.labels, RESTORE_LABEL: operation_id})

@@ -14,8 +14,8 @@ from storebench.child import serve_requests
 
 from pyswarm.agent.leader.queries import QueryFeed
 from pyswarm.agent.queryhandlers import QueryHandlers
-from pyswarm.agent.tasks.reports import Report, StatusReports
-from pyswarm.agent.tasks.worker import Assignment, Removal
+from pyswarm.agent.tasks.reports import StatusReports, TaskReport
+from pyswarm.agent.tasks.worker import Assignment, RemovedObject
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.common.types import Task, TaskState, TaskStatus, paths, timestamp, usage
@@ -39,7 +39,7 @@ class _Worker(NoWorker):
 
     async def incremental(self, assignments: Sequence[Assignment]) -> None:
         for each in assignments:
-            if isinstance(each, Removal):
+            if isinstance(each, RemovedObject):
                 self._ended.discard(each.id)
             elif isinstance(each, Task) and not each.status.state.ended and each.id not in self._ended:
                 self._follow(each)
@@ -59,7 +59,7 @@ class _Worker(NoWorker):
         self._report(task, state=state, **fields)
 
     def _report(self, task: Task, **fields: Any) -> None:
-        self._reports.put(task.id, Report(TaskStatus(timestamp=timestamp(time.time()), **fields)))
+        self._reports.put(task.id, TaskReport(TaskStatus(timestamp=timestamp(time.time()), **fields)))
 
 
 class _Queries(QueryFeed):

@@ -13,7 +13,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.service import ReplicatedMode, ServiceMode
 from pyswarm.manager.consensus.state import Stored
 from pyswarm.manager.monitoring.status.host_losses import plan_losses
-from pyswarm.manager.volume_data.recovery.host_loss import Facts
+from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts
 
 AIM_S = 1.0
 BACKUPS = 10
@@ -25,7 +25,7 @@ async def run(nodes: int, services: int) -> dict[str, Any]:
     view = view_of(*_objects(nodes, services))
     began_s, cpu_s = time.perf_counter(), time.process_time()
     planning = asyncio.ensure_future(
-        plan_losses(view, [n.id for n in view.nodes.values()], Facts(), SystemClock())
+        plan_losses(view, [n.id for n in view.nodes.values()], HostLossFacts(), SystemClock())
     )
     pauses_s = []
     while not planning.done():

@@ -9,7 +9,7 @@ from pyswarm.cli.api.endpoint import (
     DEFAULT_CONTEXT,
     DEFAULT_HOST,
     DEFAULT_SOCKET,
-    Endpoint,
+    DaemonEndpoint,
     TlsFiles,
     docker_directory,
     used_context,
@@ -19,7 +19,7 @@ from pyswarm.cli.shared.errors import UsageError
 _TLS_FILE_FLAGS = ("tlscacert", "tlscert", "tlskey")
 
 
-def chosen_endpoint(flags: Mapping[str, Any]) -> Endpoint:
+def chosen_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
     """The first of: the flags of ``pyswarm`` itself, variables, the context of ``pyswarm context use``, this
     host's socket, Docker's current context."""
     name = chosen_context(flags)
@@ -50,12 +50,12 @@ def chosen_context(flags: Mapping[str, Any]) -> str:
     return dockers_current_context() or DEFAULT_CONTEXT
 
 
-def default_endpoint(flags: Mapping[str, Any]) -> Endpoint:
+def default_endpoint(flags: Mapping[str, Any]) -> DaemonEndpoint:
     """The endpoint of the context ``default``: the host that is named, or else this host's socket."""
     url = _named_host(flags) or DEFAULT_HOST
     if "://" not in url and "/" not in url:
         url = f"tcp://{url}"
-    return Endpoint(url, _tls_files(flags) if url.startswith("tcp://") else None)
+    return DaemonEndpoint(url, _tls_files(flags) if url.startswith("tcp://") else None)
 
 
 def _named_host(flags: Mapping[str, Any]) -> str:

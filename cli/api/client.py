@@ -10,21 +10,21 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 from urllib.parse import quote, urlencode
 
-from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.http import (
     API_VERSION,
     SWITCHED,
-    Connection,
     ConnectionFailed,
+    HttpConnection,
+    HttpReply,
     NoManager,
     NotHTTP,
-    Reply,
-    Stream,
-    TooLarge,
+    ReplyTooLarge,
+    SocketLike,
     WriteBody,
 )
-from pyswarm.cli.api.resend import Change, CheckOf, Resender
+from pyswarm.cli.api.resend import ChangeRequest, CheckOf, Resender
 from pyswarm.cli.api.unsupported import is_swarm_too_old, is_unknown_route
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoAnswer, NoDaemon, NotPyswarm, Unsupported
 from pyswarm.cli.shared.interruption import CHANGES
@@ -32,7 +32,7 @@ from pyswarm.common.errors import ERROR_HEADER, Leaderless, NotAManager, SwarmLo
 from pyswarm.common.text import one_line
 
 if TYPE_CHECKING:
-    from pyswarm.cli.api.remote.failover import Link
+    from pyswarm.cli.api.remote.failover import FailoverConnection
     from pyswarm.cli.api.types.objects import Network, Node, SecretOrConfig, Service, Swarm, Task, VolumeList
 
 T = TypeVar("T")
@@ -68,18 +68,18 @@ class Client:
     has called ``resend_with``.
     """
 
-    def __init__(self, host: Host | str, timeout_s: float = _TIMEOUT_S) -> None:
+    def __init__(self, host: DaemonHost | str, timeout_s: float = _TIMEOUT_S) -> None:
         #: Further clients of a command are given this, and so share its SSH connection.
-        self.host = Host(Endpoint(host)) if isinstance(host, str) else host
+        self.host = DaemonHost(DaemonEndpoint(host)) if isinstance(host, str) else host
         #: Whether lists may show what the daemon's manager last knew, without asking the leader.
         self.stale = False
         self._timeout_s = timeout_s
-        self._connection = Connection(self._open, timeout_s)
+        self._connection = HttpConnection(self._open, timeout_s)
         #: The socket of the last answer that came from pyswarm.
         self._known: object = None
         self._answered_at_s = 0.0
         #: The last connection through a context, which knows its manager.
-        self._link: Link | None = None
+        self._link: FailoverConnection | None = None
         self._resender: Resender | None = None
 
     def resend_with(self, check_of: CheckOf) -> None:
@@ -93,7 +93,7 @@ class Client:
         other._resender = self._resender
         return other
 
-    def _open(self, timeout_s: float) -> Stream:
+    def _open(self, timeout_s: float) -> SocketLike:
         if self.host.failover is None:
             return self.host.transport.open(timeout_s)
         self._link = self.host.failover.open(timeout_s, lambda: self._connection.is_reading)
@@ -147,10 +147,10 @@ class Client:
             return self._read(lambda: send(pairs))
         if self._resender is None:
             return send(pairs)
-        change = Change(method, path, pairs, body)
+        change = ChangeRequest(method, path, pairs, body)
         return self._resender.change(change, lambda sent: send(sent.query), self._resender.check_of(self, change))
 
-    def _send_change(self, path: str, exchange: Callable[[], tuple[Reply, bytes]]) -> Any:
+    def _send_change(self, path: str, exchange: Callable[[], tuple[HttpReply, bytes]]) -> Any:
         """Sends a request other than a ``GET`` once, and returns the answer's decoded JSON."""
         self._make_sure()
         if not path.startswith(_NOT_THE_SWARMS):
@@ -212,7 +212,7 @@ class Client:
 
     def _exchange(
         self, method: str, url: str, data: bytes | None = None, headers: dict[str, str] | None = None
-    ) -> tuple[Reply, bytes]:
+    ) -> tuple[HttpReply, bytes]:
         reused = self._connection.sock is not None
         try:
             reply = self._connection.request(method, url, headers or {}, data)
@@ -227,7 +227,7 @@ class Client:
         # The daemon closes connections that were idle for a while; in that case, try once with a new one.
         return self._exchange(method, url, data, headers)
 
-    def _decoded(self, reply: Reply, text: bytes) -> Any:
+    def _decoded(self, reply: HttpReply, text: bytes) -> Any:
         server = reply.headers.get("server", "")
         if not server.startswith("pyswarm/"):
             raise self._somebody_else(server)
@@ -243,7 +243,7 @@ class Client:
             raise self._error_of(reply, message or f"HTTP status {reply.status}")
         return value
 
-    def _error_of(self, reply: Reply, message: str) -> DaemonError:
+    def _error_of(self, reply: HttpReply, message: str) -> DaemonError:
         """Returns the error to raise for a reply of pyswarm whose status is 400 or above."""
         code = reply.headers.get(ERROR_HEADER.lower(), "")
         if is_unknown_route(reply.status, message, code):
@@ -282,7 +282,7 @@ class Client:
             return self._somebody_else("")
         if isinstance(exc, NoManager):
             return NoDaemon(str(exc))
-        if isinstance(exc, TooLarge):
+        if isinstance(exc, ReplyTooLarge):
             return CliError(f"cannot read from {self.host}: {exc}")
         if isinstance(exc, ConnectionFailed) or (self.host.endpoint.is_remote and exc.strerror):
             return NoDaemon(f"Cannot connect to the pyswarm daemon at {self.host}: {exc.strerror or exc}")
@@ -298,11 +298,11 @@ class Client:
             "Start it with: systemctl start pyswarmd (or: pyswarmd)"
         )
 
-    def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> Reply:
+    def stream(self, path: str, query: dict[str, str] | list[tuple[str, str]]) -> HttpReply:
         """Sends a ``GET`` whose answer may go on without end. Raises the same errors as ``request``."""
         return self._read(lambda: self._stream(f"/v{API_VERSION}{path}?{urlencode(query)}"))
 
-    def _stream(self, url: str) -> Reply:
+    def _stream(self, url: str) -> HttpReply:
         try:
             return self._streaming(self._connection.request("GET", url, {}, None))
         except OSError as exc:
@@ -312,7 +312,7 @@ class Client:
 
     def upload_and_stream(
         self, path: str, query: list[tuple[str, str]], headers: dict[str, str], write_body: WriteBody
-    ) -> Reply:
+    ) -> HttpReply:
         """Sends a ``POST`` with an archive that is made as it is sent, and whose answer may take any time. Raises
         the same errors as ``request``."""
         self._make_sure()
@@ -322,7 +322,7 @@ class Client:
         except OSError as exc:
             raise self._unreachable(exc) from exc
 
-    def _streaming(self, reply: Reply) -> Reply:
+    def _streaming(self, reply: HttpReply) -> HttpReply:
         if reply.status >= 400 or not reply.headers.get("server", "").startswith("pyswarm/"):
             self._decoded(reply, reply.read())
         if self._connection.sock is not None:
@@ -351,7 +351,7 @@ class Client:
 
         return self._read(ask)
 
-    def hijack(self, path: str, body: Any) -> tuple[Reply, Stream]:
+    def hijack(self, path: str, body: Any) -> tuple[HttpReply, SocketLike]:
         """Sends a ``POST`` after which its connection carries raw data in both directions; returns what comes, and
         the socket to send on. Raises the same errors as ``request``."""
         self._make_sure()
@@ -371,7 +371,7 @@ class Client:
         """Calls ``read`` on a stream; returns its data, empty at the end."""
         try:
             return read()
-        except TooLarge as exc:
+        except ReplyTooLarge as exc:
             raise self._unreachable(exc) from exc
         except OSError as exc:
             raise self._hung_up() from exc

@@ -13,7 +13,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint, KnownSwarm, Manager, TlsFiles, docker_directory
+from pyswarm.cli.api.endpoint import (
+    DEFAULT_CONTEXT,
+    DaemonEndpoint,
+    KnownManager,
+    KnownSwarm,
+    TlsFiles,
+    docker_directory,
+)
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, MAX_SETTINGS_BYTES, read_file
 from pyswarm.common.system.text_files import text_of
@@ -23,13 +30,13 @@ _TLS_NAMES = ("ca.pem", "cert.pem", "key.pem")
 _SWARM_KEY = "pyswarm"
 
 
-class Context(NamedTuple):
+class StoredContext(NamedTuple):
     """A stored context. Its endpoint has its name, and its own host: the one with which it was created.
 
     That stays the host of ``docker``, whose commands for an engine must not go to another.
     """
 
-    endpoint: Endpoint
+    endpoint: DaemonEndpoint
     description: str = ""
     swarm: KnownSwarm = KnownSwarm()
 
@@ -56,12 +63,12 @@ def dockers_current_context() -> str:
     return str(_read(path).get("currentContext") or "") if os.path.exists(path) else ""
 
 
-def load_context(name: str) -> Context:
+def load_context(name: str) -> StoredContext:
     """Raises CliError if there is no such context, or its file is damaged."""
     return _parse(_existing(name))
 
 
-def all_contexts() -> tuple[list[Context], list[str]]:
+def all_contexts() -> tuple[list[StoredContext], list[str]]:
     """The stored contexts by name, and an error for each that cannot be read."""
     found, errors = [], []
     for path in Path(docker_directory(), "contexts", "meta").glob("*/meta.json"):
@@ -80,7 +87,7 @@ def check_context_name(name: str) -> None:
         raise CliError(f'context name "{name}" is invalid, names are validated against regexp "^{_NAME.pattern}$"')
 
 
-def create_context(context: Context) -> None:
+def create_context(context: StoredContext) -> None:
     """Stores a new context, with copies of its TLS files."""
     # Imported here, as it takes longer than all else that a command with a context needs.
     from pyswarm.common.system.durable import write_durably
@@ -111,7 +118,7 @@ def create_context(context: Context) -> None:
         raise CliError(f'cannot store the context "{name}" in {docker_directory()}: {exc.strerror}') from exc
 
 
-def store_swarm(endpoint: Endpoint, swarm: KnownSwarm) -> None:
+def store_swarm(endpoint: DaemonEndpoint, swarm: KnownSwarm) -> None:
     """Replaces what the context of ``endpoint`` knows, unless it was given another host meanwhile."""
     from pyswarm.common.system.durable import write_durably
 
@@ -158,15 +165,17 @@ def _existing(name: str) -> Path:
     return path
 
 
-def _parse(path: Path) -> Context:
+def _parse(path: Path) -> StoredContext:
     match meta := _read(path):
         case {"Name": str(name), "Endpoints": {"docker": {"Host": str(url)} as docker}}:
             paths = [_directory("tls", name) / "docker" / each for each in _TLS_NAMES]
             ca, cert, key = (str(each) if os.path.exists(each) else "" for each in paths)
             tls = TlsFiles(ca, cert, key, verify=docker.get("SkipTLSVerify") is not True)
             about = _metadata(meta)
-            endpoint = Endpoint(url, None if tls == TlsFiles() else tls, name)
-            return Context(endpoint, str(about.get("Description", "")), _known_swarm(about.get(_SWARM_KEY), url))
+            endpoint = DaemonEndpoint(url, None if tls == TlsFiles() else tls, name)
+            return StoredContext(
+                endpoint, str(about.get("Description", "")), _known_swarm(about.get(_SWARM_KEY), url)
+            )
     raise CliError(f"{path} is not a context with a Docker endpoint: remove the context, and create it again")
 
 
@@ -183,7 +192,7 @@ def _known_swarm(stored: Any, own_url: str) -> KnownSwarm:
             for entry in listed if isinstance(listed := stored.get("Managers"), list) else ():
                 match entry:
                     case {"Host": str(url), "NodeID": str(node_id), "Hostname": str(hostname)}:
-                        managers.append(Manager(url, node_id, hostname))
+                        managers.append(KnownManager(url, node_id, hostname))
             # They differ after 'docker context update', which may have named another swarm.
             if own == own_url:
                 return KnownSwarm(swarm_id, own_id, now, tuple(managers))

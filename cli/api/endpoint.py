@@ -21,7 +21,7 @@ class TlsFiles(NamedTuple):
     verify: bool = True
 
 
-class Endpoint(NamedTuple):
+class DaemonEndpoint(NamedTuple):
     """The address of a daemon, and the context that has it, if any."""
 
     url: str
@@ -37,7 +37,7 @@ class Endpoint(NamedTuple):
         return self.url if self.context == DEFAULT_CONTEXT else f"{self.url} (context {self.context})"
 
 
-class Manager(NamedTuple):
+class KnownManager(NamedTuple):
     """One address of a manager."""
 
     url: str
@@ -53,7 +53,7 @@ class KnownSwarm(NamedTuple):
     own_node_id: str = ""
     #: The URL of the manager that was last used.
     current: str = ""
-    managers: tuple[Manager, ...] = ()
+    managers: tuple[KnownManager, ...] = ()
 
 
 def docker_directory() -> str:

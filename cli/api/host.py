@@ -7,8 +7,8 @@ import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
-from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, Endpoint, KnownSwarm
-from pyswarm.cli.api.http import Stream
+from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT, DaemonEndpoint, KnownSwarm
+from pyswarm.cli.api.http import SocketLike
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text import escaped
 
@@ -22,13 +22,13 @@ _POLL_S = 0.05
 _PROGRAM = b"pyswarmd"
 
 
-class Transport(Protocol):
+class DaemonTransport(Protocol):
     """Opens connections to one daemon."""
 
     #: How many connections a command may have besides its first.
     max_parallel: int
 
-    def open(self, timeout_s: float) -> Stream:
+    def open(self, timeout_s: float) -> SocketLike:
         """Opens a connection. Raises OSError."""
         ...
 
@@ -45,7 +45,7 @@ class UnixTransport:
     def __init__(self, path: str) -> None:
         self._path = path
 
-    def open(self, timeout_s: float) -> Stream:
+    def open(self, timeout_s: float) -> SocketLike:
         """Waits for a daemon that is starting."""
         sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         sock.settimeout(timeout_s)
@@ -60,7 +60,7 @@ class UnixTransport:
         """The connections share nothing."""
 
 
-class Host:
+class DaemonHost:
     """An endpoint and its transport. Raises CliError for an invalid address or unusable TLS files.
 
     A command passes its own ``transport`` for a host that it names in its output. With ``any_manager``, a
@@ -68,7 +68,7 @@ class Host:
     """
 
     def __init__(
-        self, endpoint: Endpoint, transport: Transport | None = None, *, any_manager: bool = False
+        self, endpoint: DaemonEndpoint, transport: DaemonTransport | None = None, *, any_manager: bool = False
     ) -> None:
         self._endpoint = endpoint
         self.failover = _failover(endpoint) if any_manager else None
@@ -76,7 +76,7 @@ class Host:
         self._is_named = transport is not None
 
     @property
-    def endpoint(self) -> Endpoint:
+    def endpoint(self) -> DaemonEndpoint:
         """The endpoint, with the manager that is in use."""
         return self._endpoint._replace(url=self.failover.url) if self.failover else self._endpoint
 
@@ -107,7 +107,7 @@ class Host:
         self.transport.close()
 
 
-def _failover(endpoint: Endpoint) -> "Failover | None":
+def _failover(endpoint: DaemonEndpoint) -> "Failover | None":
     is_tls = endpoint.url.startswith("tcp://") and endpoint.tls is not None
     if endpoint.context == DEFAULT_CONTEXT or not (is_tls or endpoint.url.startswith("ssh://")):
         return None
@@ -117,7 +117,7 @@ def _failover(endpoint: Endpoint) -> "Failover | None":
     return Failover(load_context(endpoint.context))
 
 
-def _transport(endpoint: Endpoint) -> Transport:
+def _transport(endpoint: DaemonEndpoint) -> DaemonTransport:
     scheme, _, rest = endpoint.url.partition("://")
     if scheme == "unix":
         return UnixTransport(rest)

@@ -46,14 +46,14 @@ class NoManager(ConnectionFailed):
     """No manager of a context can be used. The text is the whole message."""
 
 
-class TooLarge(OSError):
+class ReplyTooLarge(OSError):
     """An answer is larger than this client holds in memory."""
 
     def __init__(self, limit_bytes: int) -> None:
         super().__init__(f"its answer is larger than {limit_bytes >> 20} MiB")
 
 
-class Stream(Protocol):
+class SocketLike(Protocol):
     """What HTTP needs of a socket. The connections of TLS and SSH have it too."""
 
     def sendall(self, data: bytes, /) -> None: ...
@@ -63,7 +63,7 @@ class Stream(Protocol):
     def close(self) -> None: ...
 
 
-def _peer_pid(sock: Stream) -> int:
+def _peer_pid(sock: SocketLike) -> int:
     if sys.platform != "linux" or not isinstance(sock, socket.socket) or sock.family != socket.AF_UNIX:
         return 0
     return int(_PEER.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0])
@@ -78,26 +78,26 @@ def request_head(method: str, target: str, headers: Mapping[str, str]) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode()
 
 
-class Connection:
+class HttpConnection:
     """Opened by the first request, and by the next one after the server has closed it. One request at a time."""
 
-    def __init__(self, open_stream: Callable[[float], Stream], timeout_s: float) -> None:
+    def __init__(self, open_stream: Callable[[float], SocketLike], timeout_s: float) -> None:
         self._open_stream = open_stream
         self._timeout_s = timeout_s
         self._answers: BufferedReader | None = None
         #: The open socket, or None.
-        self.sock: Stream | None = None
+        self.sock: SocketLike | None = None
         #: The process that listened on the socket when the connection was last opened; 0 if it cannot be known.
         self.server_pid = 0
         #: Whether the last request only reads, so that it can be sent again.
         self.is_reading = False
 
-    def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes | None) -> "Reply":
+    def request(self, method: str, target: str, headers: Mapping[str, str], body: bytes | None) -> "HttpReply":
         """Sends a request, and waits for the head of the answer. Raises OSError."""
         self._send_head(method, target, headers, body)
         return self._reply(method)
 
-    def upload(self, method: str, target: str, headers: Mapping[str, str], write_body: WriteBody) -> "Reply":
+    def upload(self, method: str, target: str, headers: Mapping[str, str], write_body: WriteBody) -> "HttpReply":
         """Sends a request whose body is made as it is sent. If the server answers before its end, the rest is left
         out."""
         self._send_head(method, target, {**headers, "Transfer-Encoding": "chunked"}, None)
@@ -124,10 +124,10 @@ class Connection:
         if self.sock is not None:
             self.sock.sendall(data)
 
-    def _reply(self, method: str) -> "Reply":
+    def _reply(self, method: str) -> "HttpReply":
         if self._answers is None:
             raise ConnectionClosed
-        return Reply(self._answers, method, self.close)
+        return HttpReply(self._answers, method, self.close)
 
     def close(self) -> None:
         """Closes the connection; the next request opens it again."""
@@ -138,7 +138,7 @@ class Connection:
         self.sock = self._answers = None
 
 
-class Reply:
+class HttpReply:
     """An answer, whose body is read as it comes. Names of headers are in lower case.
 
     ``close`` is called at the end of an answer after which the server closes the connection.
@@ -199,7 +199,7 @@ class Reply:
         while body.tell() + (self._left or 0) <= limit_bytes:
             if not body.write(self.read_some()):
                 return body.getvalue()
-        raise TooLarge(limit_bytes)
+        raise ReplyTooLarge(limit_bytes)
 
     def read_raw(self) -> bytes:
         """As ``read_some``, after the answer ``SWITCHED``. At its end, the other direction stays open."""
@@ -232,7 +232,7 @@ class Reply:
         while b"\n" not in parts[-1] and (data := self.read_some()):
             parts.append(data)
             if (size_bytes := size_bytes + len(data)) > _MAX_BODY_LINE_BYTES:
-                raise TooLarge(_MAX_BODY_LINE_BYTES)
+                raise ReplyTooLarge(_MAX_BODY_LINE_BYTES)
         line, end, self._lines = b"".join(parts).partition(b"\n")
         return line + end
 

@@ -26,7 +26,7 @@ _ELECTION_CODES = (Leaderless.code, NotLeader.code, OutcomeUnknown.code)
 _MAX_AMENDMENTS = 5
 
 
-class Change(NamedTuple):
+class ChangeRequest(NamedTuple):
     """A request other than a ``GET``. ``path`` has no version of the API."""
 
     method: str
@@ -41,7 +41,7 @@ class Stored(NamedTuple):
     answer: Any = None
 
 
-class Check:
+class ResendCheck:
     """Finds out whether a change was stored. It is made right before the first attempt.
 
     This base class is for changes that have the same result when they are made twice.
@@ -51,7 +51,7 @@ class Check:
         """Returns Stored if an earlier attempt was stored, or None to have the change sent again."""
         return None
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | Change | None:
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | ChangeRequest | None:
         """Returns Stored if an earlier attempt has caused the refusal, a change to send instead, or None if the
         refusal stands."""
         return self.before_resend() if was_resent else None
@@ -62,7 +62,7 @@ class Check:
 
 
 #: Makes the check for a change of a client, or returns None if the change has no check.
-CheckOf = Callable[[Any, Change], Check | None]
+CheckOf = Callable[[Any, ChangeRequest], ResendCheck | None]
 
 
 class _Outage:
@@ -99,7 +99,9 @@ class Resender:
                 self._note_answer()
                 return answer
 
-    def change(self, change: Change, send: Callable[[Change], Any], check: Check | None) -> Any:
+    def change(
+        self, change: ChangeRequest, send: Callable[[ChangeRequest], Any], check: ResendCheck | None
+    ) -> Any:
         """Makes the change once, and returns its answer."""
         outage = _Outage()
         try:
@@ -111,7 +113,11 @@ class Resender:
             raise
 
     def _send_until_stored(
-        self, change: Change, send: Callable[[Change], Any], check: Check | None, outage: _Outage
+        self,
+        change: ChangeRequest,
+        send: Callable[[ChangeRequest], Any],
+        check: ResendCheck | None,
+        outage: _Outage,
     ) -> Any:
         amendments = 0
         while True:
@@ -126,7 +132,7 @@ class Resender:
                 if check is None:
                     raise failure
                 outage.unknown = outage.unknown or failure
-            verdict: Stored | Change | None
+            verdict: Stored | ChangeRequest | None
             if self._wait_after(failure, outage):
                 verdict = check.before_resend() if check is not None else None
             elif outages.is_unanswered(failure):

@@ -16,9 +16,9 @@ from typing import NamedTuple
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.endpoint import DEFAULT_HOST, DEFAULT_SOCKET, Endpoint
-from pyswarm.cli.api.host import Host
-from pyswarm.cli.api.http import Stream
+from pyswarm.cli.api.endpoint import DEFAULT_HOST, DEFAULT_SOCKET, DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.api.http import SocketLike
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.ssh import SshTransport, dial_command
 from pyswarm.cli.shared.errors import CliError
@@ -71,7 +71,7 @@ class SshHost:
         self._sudo = ""
         self._password = b""
         self.is_closed = False
-        self.client = Client(Host(Endpoint(self.url), self))
+        self.client = Client(DaemonHost(DaemonEndpoint(self.url), self))
 
     def log_in(self) -> None:
         """Logs in, and finds out how to become root. Both may ask the user for a password."""
@@ -97,7 +97,7 @@ class SshHost:
         except OSError as exc:
             raise CliError(f"{user} cannot use sudo: {exc}") from exc
 
-    def open(self, timeout_s: float) -> Stream:
+    def open(self, timeout_s: float) -> SocketLike:
         """Connects to the daemon as root."""
         return self._start(dial_command(), timeout_s)
 
@@ -153,7 +153,7 @@ class SshHost:
                 if text := line.decode(errors="replace").rstrip():
                     receive(text)
 
-    def _start(self, command: str, timeout_s: float) -> Stream:
+    def _start(self, command: str, timeout_s: float) -> SocketLike:
         if self.is_closed:  # after Ctrl-C, while other threads still work
             raise CliError("interrupted")
         session = self._transport.start(self._sudo + command, timeout_s)

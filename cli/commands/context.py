@@ -9,7 +9,7 @@ import click
 from pyswarm.cli.api.choice import chosen_context, default_endpoint
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.context_store import (
-    Context,
+    StoredContext,
     all_contexts,
     create_context,
     dockers_current_context,
@@ -18,14 +18,14 @@ from pyswarm.cli.api.context_store import (
 )
 from pyswarm.cli.api.endpoint import (
     DEFAULT_CONTEXT,
-    Endpoint,
+    DaemonEndpoint,
+    KnownManager,
     KnownSwarm,
-    Manager,
     TlsFiles,
     used_context,
     used_context_path,
 )
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.managers import managers_of
 from pyswarm.cli.parsing.base import ParsedType, command
@@ -43,7 +43,7 @@ _COLUMNS = {
 _KEYS = ("host", "ca", "cert", "key", "skip-tls-verify")
 
 
-def _parse_endpoint(text: str) -> Endpoint:
+def _parse_endpoint(text: str) -> DaemonEndpoint:
     """Parses ``host=URL,ca=FILE,...``. Raises ValueError."""
     given = {}
     for field in next(csv.reader(text.splitlines()[:1]), []):
@@ -58,7 +58,7 @@ def _parse_endpoint(text: str) -> Endpoint:
         raise ValueError("skip-tls-verify must be true or false")
     ca, cert, key = (str(Path(given[name]).expanduser()) if given.get(name) else "" for name in _KEYS[1:4])
     tls = TlsFiles(ca, cert, key, verify=skip in ("false", "0"))
-    return Endpoint(given["host"], None if tls == TlsFiles() else tls)
+    return DaemonEndpoint(given["host"], None if tls == TlsFiles() else tls)
 
 
 @command(
@@ -76,10 +76,10 @@ def _parse_endpoint(text: str) -> Endpoint:
     metavar="host=URL[,ca=FILE,cert=FILE,key=FILE]",
     help="A manager's address, and TLS files to copy",
 )
-def create(name: str, description: str, endpoint: Endpoint) -> None:
+def create(name: str, description: str, endpoint: DaemonEndpoint) -> None:
     """Create a context, which docker can use as well."""
-    Host(endpoint)  # checks the address and the files, and does not connect
-    create_context(Context(endpoint._replace(context=name), description))
+    DaemonHost(endpoint)  # checks the address and the files, and does not connect
+    create_context(StoredContext(endpoint._replace(context=name), description))
     emit(name)
     click.echo(f'Successfully created context "{name}"', err=True)
 
@@ -149,7 +149,7 @@ def use(name: str) -> None:
 def known_swarm(client: Client) -> KnownSwarm:
     """What a context for the client's manager has to know of its swarm."""
     swarm_id, url = client.get("/swarm")["ID"], client.host.endpoint.url
-    own = Manager(url, client.get("/info")["Swarm"]["NodeID"])
+    own = KnownManager(url, client.get("/info")["Swarm"]["NodeID"])
     managers = managers_of(client.listed("nodes", {"role": ["manager"]}), own, parse_address(url), own)
     return KnownSwarm(swarm_id, own.node_id, url, managers)
 
@@ -200,8 +200,8 @@ def _choose(name: str) -> None:
         raise CliError(f"cannot write {path}: {exc.strerror}") from exc
 
 
-def _default() -> Context:
-    return Context(default_endpoint(_flags()), "PYSWARM_HOST, DOCKER_HOST or this host's socket")
+def _default() -> StoredContext:
+    return StoredContext(default_endpoint(_flags()), "PYSWARM_HOST, DOCKER_HOST or this host's socket")
 
 
 def _flags() -> dict[str, Any]:

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.http import Reply
+from pyswarm.cli.api.http import HttpReply
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client, together
 from pyswarm.cli.shared.errors import NoDaemon
 from pyswarm.cli.shared.output import emit, emit_lines, parse_filters, template_of
@@ -83,14 +83,14 @@ def follow_events(client: Client, query: dict[str, str]) -> Iterator[str]:
             query = {**query, "since": _server_time(reply)}
 
 
-def _server_time(reply: Reply) -> str:
+def _server_time(reply: HttpReply) -> str:
     """When the stream began, by the clock that events have."""
     from email.utils import parsedate_to_datetime
 
     return f"{parsedate_to_datetime(reply.headers['date']).timestamp():.0f}"
 
 
-def _lines(client: Client, reply: Reply) -> Iterator[str]:
+def _lines(client: Client, reply: HttpReply) -> Iterator[str]:
     while line := client.received(reply.read_line):
         yield line.decode(errors="replace").rstrip("\n")
 

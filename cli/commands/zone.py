@@ -7,7 +7,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import Entry, LazyGroup, command, may_be_stale, pass_client
+from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.specs.release import require_release
@@ -24,9 +24,9 @@ _POLL_S = 0.25
 zone = LazyGroup(
     "zone",
     entries={
-        "add": Entry("commands.zone", "add", "Have the swarm keep the records of its domains in a zone"),
-        "ls": Entry("commands.zone", "ls", "List DNS zones", "list"),
-        "rm": Entry("commands.zone", "rm", "Stop keeping the records of one or more zones", "remove"),
+        "add": LazyCommand("commands.zone", "add", "Have the swarm keep the records of its domains in a zone"),
+        "ls": LazyCommand("commands.zone", "ls", "List DNS zones", "list"),
+        "rm": LazyCommand("commands.zone", "rm", "Stop keeping the records of one or more zones", "remove"),
     },
     help="Manage the DNS zones of domains",
     epilog="\b\nExample:\n  pyswarm domain zone ls",

@@ -13,14 +13,14 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
 from pyswarm.cli.commands.node.update import change_node
 from pyswarm.cli.commands.service.commands import scale_service
-from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import UsageError
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import NodeSpec, Service
 
 
-def scale(request: Request) -> Any:
+def scale(request: PageRequest) -> Any:
     """As ``service scale``."""
     replicas = request.json().get("Replicas")
     if type(replicas) is not int or replicas < 0:
@@ -28,7 +28,7 @@ def scale(request: Request) -> Any:
     return _update_service(request, lambda client, service: scale_service(client, service, replicas))
 
 
-def restart(request: Request) -> Any:
+def restart(request: PageRequest) -> Any:
     """As ``service update --force``."""
 
     def force(client: Client, service: Service) -> Any:
@@ -39,12 +39,12 @@ def restart(request: Request) -> Any:
     return _update_service(request, force)
 
 
-def _update_service(request: Request, update: Callable[[Client, Service], Any]) -> Any:
+def _update_service(request: PageRequest, update: Callable[[Client, Service], Any]) -> Any:
     with request.swarm.client() as client:
         return retry_on_conflict(lambda: update(client, client.one("services", request.params["ref"])))
 
 
-def roll_back(request: Request) -> Any:
+def roll_back(request: PageRequest) -> Any:
     """As ``service rollback``. ``Version`` is that of the service which the user saw: after another update, the
     previous spec is another one."""
     version = str(request.json().get("Version"))
@@ -54,7 +54,7 @@ def roll_back(request: Request) -> Any:
         return client.post(path, service["Spec"], version=version, rollback="previous")
 
 
-def set_availability(request: Request) -> None:
+def set_availability(request: PageRequest) -> None:
     """As ``node update --availability``."""
     availability = request.json().get("Availability")
     if availability not in ("active", "drain"):
@@ -68,7 +68,7 @@ def set_availability(request: Request) -> None:
         change_node(client, request.params["ref"], put)
 
 
-def back_up(request: Request) -> Any:
+def back_up(request: PageRequest) -> Any:
     """Starts a backup as ``volume backup`` does. The name is in the query, because that of a path has slashes."""
     query = request.query
     name = query.pop("name", "")
@@ -79,9 +79,9 @@ def back_up(request: Request) -> Any:
 
 
 ROUTES = (
-    Route("POST", "/backup", back_up),
-    Route("POST", "/services/{ref}/scale", scale),
-    Route("POST", "/services/{ref}/restart", restart),
-    Route("POST", "/services/{ref}/rollback", roll_back),
-    Route("POST", "/nodes/{ref}/availability", set_availability),
+    PageRoute("POST", "/backup", back_up),
+    PageRoute("POST", "/services/{ref}/scale", scale),
+    PageRoute("POST", "/services/{ref}/restart", restart),
+    PageRoute("POST", "/services/{ref}/rollback", roll_back),
+    PageRoute("POST", "/nodes/{ref}/availability", set_availability),
 )

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.shared.errors import CliError
 
 _TYPES = ("backup", "config", "network", "node", "operation", "secret", "service", "standby", "task")
@@ -20,10 +20,10 @@ _RETRY_S = 2.0
 _CONNECT_TIMEOUT_S = 30.0
 
 
-class Changes:
+class RecentEvents:
     """The latest events, numbered in their order."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DaemonHost) -> None:
         self._client = Client(host, _CONNECT_TIMEOUT_S)
         self._events: deque[Any] = deque(maxlen=_KEPT_EVENTS)
         #: The number of the next event.

@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from http import HTTPStatus
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.shared.errors import DaemonError
 
 _POOL_SIZE = 4
@@ -15,10 +15,10 @@ _TIMEOUT_S = 30.0
 _STREAM_WAIT_S = 3.0
 
 
-class Connections:
+class ClientPool:
     """Stays within what the transport allows, as each connection is an SSH session. Events take one more."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: DaemonHost) -> None:
         self.host = host
         self._idle: list[Client] = []
         self._calls = threading.Semaphore(_POOL_SIZE)

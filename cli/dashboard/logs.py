@@ -12,8 +12,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.dashboard.connections import Connections
-from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.dashboard.connections import ClientPool
+from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.shared.output import truncated_id
 from pyswarm.cli.tasks.log_stream import LogLines, notice_of, origin_of, received
@@ -39,7 +39,7 @@ class _Source(NamedTuple):
     task_id: str = ""
 
 
-def follow(request: Request) -> None:
+def follow(request: PageRequest) -> None:
     """The logs of a ``task``, a ``service`` or a ``stack``."""
     with request.swarm.client() as client:
         source, nodes = _source(client, request.query), node_names(client)
@@ -75,7 +75,7 @@ def _source(client: Client, query: dict[str, str]) -> _Source:
 class _Names:
     """Names the tasks of a source, also those that start later."""
 
-    def __init__(self, swarm: Connections, source: _Source, nodes: dict[str, str]) -> None:
+    def __init__(self, swarm: ClientPool, source: _Source, nodes: dict[str, str]) -> None:
         self._swarm = swarm
         self._services = source.services
         self._slots = {task["ID"]: slot_of(task) for task in source.tasks}
@@ -137,4 +137,4 @@ def _json_lines(values: list[Any]) -> bytes:
     return "".join(f"{json.dumps(value)}\n" for value in values).encode()
 
 
-ROUTES = (Route("GET", "/logs", follow),)
+ROUTES = (PageRoute("GET", "/logs", follow),)

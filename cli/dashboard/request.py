@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol
 from urllib.parse import unquote
 
-from pyswarm.cli.dashboard.changes import Changes
-from pyswarm.cli.dashboard.connections import Connections
+from pyswarm.cli.dashboard.changes import RecentEvents
+from pyswarm.cli.dashboard.connections import ClientPool
 from pyswarm.cli.shared.errors import UsageError
 
 
@@ -19,15 +19,15 @@ class SendStream(Protocol):
 
 
 @dataclass(frozen=True)
-class Request:
+class PageRequest:
     """A request of the page that has passed the guards. ``params`` are the parts of the path, decoded, and
     ``pairs`` is the query."""
 
     params: dict[str, str]
     pairs: list[tuple[str, str]]
     body: bytes
-    swarm: Connections
-    changes: Changes
+    swarm: ClientPool
+    changes: RecentEvents
     stream: SendStream
 
     @property
@@ -46,13 +46,13 @@ class Request:
         return value
 
 
-class Route(NamedTuple):
+class PageRoute(NamedTuple):
     """A path below ``/api``, in which ``{name}`` stands for one segment. The handler returns what is sent as
     JSON, unless it has called ``request.stream``. It may raise CliError."""
 
     method: str
     path: str
-    handler: Callable[[Request], Any]
+    handler: Callable[[PageRequest], Any]
 
     def match(self, method: str, path: str) -> dict[str, str] | None:
         """The parameters in ``path``, or None if the request is not for this route."""

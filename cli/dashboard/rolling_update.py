@@ -7,7 +7,7 @@ from collections.abc import Set
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.tasks.states import (
     has_failed,
     is_being_removed,
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
 
-def rolling_update(request: Request) -> Any:
+def rolling_update(request: PageRequest) -> Any:
     """The service's ``UpdateStatus`` as ``Status``, with what ``progress`` returns; None if it has none."""
     service_id = request.params["id"]
     query = {"stale": "1"} if request.query.get("stale") else {}
@@ -95,4 +95,4 @@ def _created_at(task: Task) -> datetime:
     return datetime.fromisoformat(task["CreatedAt"])
 
 
-ROUTES = (Route("GET", "/services/{id}/progress", rolling_update),)
+ROUTES = (PageRoute("GET", "/services/{id}/progress", rolling_update),)

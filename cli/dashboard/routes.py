@@ -10,7 +10,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
 from pyswarm.cli.dashboard import actions, logs, rolling_update, shell
 from pyswarm.cli.dashboard.changes import EVENT_FILTERS
-from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import DaemonError, UsageError
 from pyswarm.common.values.moments import parse_moment
 
@@ -39,16 +39,16 @@ PASSED_ON = (
 _POLL_TIMEOUT_S = 20.0
 
 
-def _passed_on(method: str, template: str) -> Route:
-    def handler(request: Request) -> Any:
+def _passed_on(method: str, template: str) -> PageRoute:
+    def handler(request: PageRequest) -> Any:
         path = template.format_map({name: quote(value, safe="") for name, value in request.params.items()})
         with request.swarm.client() as client:
             return client.request(method, path, request.pairs)
 
-    return Route(method, template, handler)
+    return PageRoute(method, template, handler)
 
 
-def session(request: Request) -> Any:
+def session(request: PageRequest) -> Any:
     """Which swarm this is, and who the user is there."""
     with request.swarm.client() as client:
         return {**client.get("/pyswarm/whoami"), "Endpoint": str(client.host), "Swarm": _swarm_name(client)}
@@ -67,7 +67,7 @@ def _swarm_name(client: Client) -> str:
     return endpoint.url
 
 
-def changes(request: Request) -> Any:
+def changes(request: PageRequest) -> Any:
     """Waits for the events from the number ``next`` on; without it, returns the present number."""
     try:
         number = int(request.query.get("next", "-1"))
@@ -76,7 +76,7 @@ def changes(request: Request) -> Any:
     return request.changes.since(number, _POLL_TIMEOUT_S)
 
 
-def tasks(request: Request) -> Any:
+def tasks(request: PageRequest) -> Any:
     """Lists tasks without their specs, networks and histories, which are most of their size."""
     with request.swarm.client() as client:
         found = client.request("GET", "/tasks", request.pairs)
@@ -88,7 +88,7 @@ def tasks(request: Request) -> Any:
     return found
 
 
-def events(request: Request) -> Any:
+def events(request: PageRequest) -> Any:
     """The events that the manager remembers, the oldest first."""
     with request.swarm.client() as client:
         # By the manager's clock: with a time in its future, the answer would wait until then.
@@ -96,7 +96,7 @@ def events(request: Request) -> Any:
         return _read_lines(client, "/events", {"filters": EVENT_FILTERS, "until": now})
 
 
-def audit(request: Request) -> Any:
+def audit(request: PageRequest) -> Any:
     """The audit trail ``since`` a time such as ``24h``, the oldest first."""
     try:
         query = {"since": parse_moment(since, time.time())} if (since := request.query.get("since")) else {}
@@ -115,11 +115,11 @@ def _read_lines(client: Client, path: str, query: dict[str, str]) -> list[Any]:
 
 
 ROUTES = (
-    Route("GET", "/session", session),
-    Route("GET", "/changes", changes),
-    Route("GET", "/tasks", tasks),
-    Route("GET", "/history", events),
-    Route("GET", "/audit", audit),
+    PageRoute("GET", "/session", session),
+    PageRoute("GET", "/changes", changes),
+    PageRoute("GET", "/tasks", tasks),
+    PageRoute("GET", "/history", events),
+    PageRoute("GET", "/audit", audit),
     *(_passed_on(*call.split()) for call in PASSED_ON),
     *actions.ROUTES,
     *logs.ROUTES,

@@ -18,10 +18,10 @@ from socketserver import ThreadingTCPServer
 from typing import Any
 from urllib.parse import parse_qsl
 
-from pyswarm.cli.api.host import Host
-from pyswarm.cli.dashboard.changes import Changes
-from pyswarm.cli.dashboard.connections import Connections
-from pyswarm.cli.dashboard.request import Request
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.dashboard.changes import RecentEvents
+from pyswarm.cli.dashboard.connections import ClientPool
+from pyswarm.cli.dashboard.request import PageRequest
 from pyswarm.cli.dashboard.routes import ROUTES
 from pyswarm.cli.dashboard.shell import hang_up_all
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, NotPyswarm
@@ -61,10 +61,10 @@ class DashboardServer(ThreadingTCPServer):
     daemon_threads = True
     request_queue_size = 64
 
-    def __init__(self, host: Host, port: int) -> None:
+    def __init__(self, host: DaemonHost, port: int) -> None:
         self.token = secrets.token_urlsafe(32)
-        self.swarm = Connections(host)
-        self.changes = Changes(host)
+        self.swarm = ClientPool(host)
+        self.changes = RecentEvents(host)
         self.files = {
             f"/{path.relative_to(STATIC).as_posix()}": path
             for path in STATIC.rglob("*")
@@ -180,7 +180,7 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             raise _Refused(HTTPStatus.NOT_FOUND, "the dashboard does not pass this request on")
         server = self.server
-        request = Request(params, parse_qsl(query), self._body(), server.swarm, server.changes, self._stream)
+        request = PageRequest(params, parse_qsl(query), self._body(), server.swarm, server.changes, self._stream)
         try:
             status, answer = int(HTTPStatus.OK), route.handler(request)
         except DaemonError as exc:

@@ -9,10 +9,10 @@ from itertools import chain
 from typing import Any
 from urllib.parse import quote
 
-from pyswarm.cli.api.host import Host
-from pyswarm.cli.api.http import Stream
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.api.http import SocketLike
 from pyswarm.cli.commands.service.exec import create_process
-from pyswarm.cli.dashboard.request import Request, Route
+from pyswarm.cli.dashboard.request import PageRequest, PageRoute
 from pyswarm.cli.shared.errors import CliError, DaemonError, UsageError
 from pyswarm.cli.tasks.container.terminal import send_signal
 from pyswarm.cli.tasks.log_stream import received
@@ -26,10 +26,10 @@ _TERMINAL = {
 }
 _HANG_UP_TIMEOUT_S = 10.0
 #: The connection of each open shell, by the id of its process.
-_inputs: dict[str, Stream] = {}
+_inputs: dict[str, SocketLike] = {}
 
 
-def start(request: Request) -> None:
+def start(request: PageRequest) -> None:
     """Runs ``Command`` in the task or service ``Target``. Sends the ``ID`` as a line of JSON, then the output."""
     body = request.json()
     words = _words(body.get("Command"))
@@ -57,7 +57,7 @@ def _words(command: object) -> list[str]:
     return words
 
 
-def _hang_up(request: Request, exec_id: str) -> None:
+def _hang_up(request: PageRequest, exec_id: str) -> None:
     """The engine would keep the process of a closed page running for as long as its container."""
     with request.swarm.client() as client, suppress(CliError):
         if client.get(f"/exec/{exec_id}/json")["ExitCode"] is not None:
@@ -65,7 +65,7 @@ def _hang_up(request: Request, exec_id: str) -> None:
     send_signal(request.swarm.host, exec_id, "SIGHUP")
 
 
-def hang_up_all(host: Host) -> None:
+def hang_up_all(host: DaemonHost) -> None:
     """Ends the open shells, as the threads that serve them end with the dashboard without cleaning up."""
 
     def hang_up() -> None:
@@ -79,7 +79,7 @@ def hang_up_all(host: Host) -> None:
         raise CliError(f"{host} does not answer, so open shells may run on until their tasks are replaced")
 
 
-def send_input(request: Request) -> None:
+def send_input(request: PageRequest) -> None:
     """Passes the body on to the process."""
     if (connection := _inputs.get(request.params["id"])) is not None:
         with suppress(OSError):
@@ -88,13 +88,13 @@ def send_input(request: Request) -> None:
     raise DaemonError(HTTPStatus.GONE, "this shell has ended")
 
 
-def resize(request: Request) -> None:
+def resize(request: PageRequest) -> None:
     """Gives the terminal ``h`` rows and ``w`` columns."""
     with request.swarm.client() as client:
         client.request("POST", f"/exec/{quote(request.params['id'], safe='')}/resize", request.pairs)
 
 
-def result(request: Request) -> Any:
+def result(request: PageRequest) -> Any:
     """Whether the process still runs, and its exit code."""
     with request.swarm.client() as client:
         found = client.get(f"/exec/{quote(request.params['id'], safe='')}/json")
@@ -102,8 +102,8 @@ def result(request: Request) -> Any:
 
 
 ROUTES = (
-    Route("POST", "/shell", start),
-    Route("GET", "/shell/{id}", result),
-    Route("POST", "/shell/{id}/input", send_input),
-    Route("POST", "/shell/{id}/resize", resize),
+    PageRoute("POST", "/shell", start),
+    PageRoute("GET", "/shell/{id}", result),
+    PageRoute("POST", "/shell/{id}/input", send_input),
+    PageRoute("POST", "/shell/{id}/resize", resize),
 )

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.specs.domains import served_domains, url_of
 from pyswarm.cli.specs.ipv6_ports import is_ipv6_only
 from pyswarm.cli.tasks.states import is_running
@@ -23,7 +23,7 @@ _SCHEMES = {
 _MAX_SHOWN = 8
 
 
-def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: Snapshot) -> str:
+def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: ProjectSnapshot) -> str:
     """A name or address of the swarm for the client that connects to ``host``, which is empty if it does not do so
     directly, and resolves to ``ipv4_addrs``. A single word may mean nothing to a browser, a tunnel's end forwards
     only one port, and the routing mesh may have no IPv6, so a node's address is used for those."""
@@ -38,7 +38,7 @@ def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: Snapshot) ->
     return _addr(min(ready, key=rank)) if ready else host
 
 
-def addresses_of(service: Service, snapshot: Snapshot, swarm: str) -> list[str]:
+def addresses_of(service: Service, snapshot: ProjectSnapshot, swarm: str) -> list[str]:
     """Where the service is reached, while it has tasks. Ports of the routing mesh are on every host, and so at
     ``swarm``."""
     if not snapshot.running(service):
@@ -51,7 +51,7 @@ def addresses_of(service: Service, snapshot: Snapshot, swarm: str) -> list[str]:
     )
 
 
-def _addresses(service: Service, snapshot: Snapshot, swarm: str) -> Iterator[str]:
+def _addresses(service: Service, snapshot: ProjectSnapshot, swarm: str) -> Iterator[str]:
     yield from map(url_of, served_domains(service))
     for port in service["Endpoint"].get("Ports", ()):
         if port["PublishMode"] == "ingress":

@@ -21,7 +21,7 @@ _KEYS = {"secret": "Secrets", "config": "Configs"}
 FileKey = tuple[str, str]
 
 
-class Contents(NamedTuple):
+class ContentChanges(NamedTuple):
     """``versions`` has each secret and config by kind and name, with the number of the version that is up to date,
     or None if there is none yet. Those in ``same`` need no request. ``rebuilt`` are the services whose image has a
     new build. Without ``is_certain``, the managers could not compare, and all contents count as new."""
@@ -47,7 +47,9 @@ def file_references(spec: Mapping[str, Any]) -> dict[FileKey, Any]:
     }
 
 
-def compare_contents(client: Client, stack: str, files: list[StackFile], services: Collection[str]) -> Contents:
+def compare_contents(
+    client: Client, stack: str, files: list[StackFile], services: Collection[str]
+) -> ContentChanges:
     """Compares ``files`` with the stack's, and the images of ``services`` with their newest builds."""
     stored = {
         (kind, found["Spec"]["Name"]): found
@@ -60,7 +62,7 @@ def compare_contents(client: Client, stack: str, files: list[StackFile], service
         changed, rebuilt = _ask_leader(client, existing, sorted(services))
     except Unsupported:
         # A manager of release 0.2, which takes no new build without --force-recreate either.
-        return Contents(versions, set(), set(), is_certain=False)
+        return ContentChanges(versions, set(), set(), is_certain=False)
     kept = [file for file in existing if file.key not in changed]
     versions |= {file.key: newest_version(stored[file.key]) for file in kept}
     # One that was updated by hand is sent too: only the answer to that tells whether it differs from its file.
@@ -70,7 +72,7 @@ def compare_contents(client: Client, stack: str, files: list[StackFile], service
         if stored[file.key]["Spec"]["Labels"] == file.spec["Labels"]
         and not stored[file.key].get("Pyswarm", {}).get("ChangedSinceDeploy")
     }
-    return Contents(versions, same, rebuilt, is_certain=True)
+    return ContentChanges(versions, same, rebuilt, is_certain=True)
 
 
 def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> tuple[set[FileKey], set[str]]:

@@ -3,12 +3,12 @@
 from collections.abc import Collection
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.text import escaped
 
 
-def lost_host_warnings(client: Client, snapshot: Snapshot, names: Collection[str]) -> list[str]:
+def lost_host_warnings(client: Client, snapshot: ProjectSnapshot, names: Collection[str]) -> list[str]:
     """The advice of ``status`` for each host that one of the services ``names`` waits for."""
     if all(node["Status"]["State"] != "down" for node in snapshot.nodes.values()):
         return []

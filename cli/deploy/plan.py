@@ -11,14 +11,14 @@ from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
-from pyswarm.cli.deploy.contents import Contents, compare_contents, file_references
+from pyswarm.cli.deploy.contents import ContentChanges, compare_contents, file_references
 from pyswarm.cli.deploy.databases import require_one_writer
 from pyswarm.cli.deploy.ownership import is_foreign, orphans
 from pyswarm.cli.deploy.protection import left_unprotected
 from pyswarm.cli.deploy.sidecars import owners
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, differences
-from pyswarm.cli.deploy.stack.deployment import Deployment, StackFile, Steps, allowed_by_policy
+from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
@@ -55,7 +55,7 @@ from pyswarm.cli.specs.mode import mode_of
 from pyswarm.cli.specs.registry_auth import registry_auth
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume
+from pyswarm.common.docker.image_volumes import UNCHECKED, RemountedVolume
 from pyswarm.common.docker.labels import DOMAIN_SECRET_LABELS, HAS_SIDECARS_LABEL, STACK_LABEL
 
 if TYPE_CHECKING:
@@ -100,11 +100,11 @@ class ServiceChange(NamedTuple):
     has_new_image: bool = True
 
 
-class Plan(NamedTuple):
+class ProjectPlan(NamedTuple):
     """``steps`` has only what changes, and has passed the leader's check. ``services`` explains its services."""
 
-    before: Snapshot
-    steps: Steps
+    before: ProjectSnapshot
+    steps: DeploymentSteps
     services: dict[str, ServiceChange]
     warnings: list[str]
     seeds: list[Seed]
@@ -112,7 +112,7 @@ class Plan(NamedTuple):
     volumes: list[VolumeChange]
     #: Whether a warning is about something that the plan does not apply. Those about hosts only inform.
     is_incomplete: bool
-    moves: Mapping[str, Sequence[MovedVolume]] = {}
+    moves: Mapping[str, Sequence[RemountedVolume]] = {}
     recordings: Sequence[Recording] = ()
     live_edits: Sequence[LiveEdits] = ()
 
@@ -148,7 +148,7 @@ class Planner:
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
         self._files = _needed(files, translation.stack.services, choices.left_out)
-        self._deployment = Deployment(client, project.name, choices.takeover, services)
+        self._deployment = StackDeployer(client, project.name, choices.takeover, services)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
             raise CliError(
@@ -189,7 +189,7 @@ class Planner:
             )
         self._sent_paths = [translation.storage.paths.absolute(path) for path in choices.sent_paths]
 
-    def plan(self) -> Plan:
+    def plan(self) -> ProjectPlan:
         """What has to change now."""
         stack = self._project.name
         before = take_snapshot(self._client, stack)
@@ -232,11 +232,11 @@ class Planner:
             *self._warnings(networks, left, contents.is_certain),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
-        return Plan(
+        return ProjectPlan(
             before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices, self.moves
         )._replace(recordings=self._recordings, live_edits=live_edits)
 
-    def guard_data(self, plan: Plan) -> list[Rename]:
+    def guard_data(self, plan: ProjectPlan) -> list[Rename]:
         """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
         have to get the volumes of others first."""
         requests = []
@@ -256,7 +256,7 @@ class Planner:
         self.moves = with_shared(self.moves | decision.moves, specs)
         return decision.renames
 
-    def apply(self, plan: Plan) -> None:
+    def apply(self, plan: ProjectPlan) -> None:
         """Carries out the plan."""
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
         record_paths(self._client, plan.recordings)
@@ -278,11 +278,11 @@ class Planner:
         self,
         services: dict[str, ServiceChange],
         gone: list[Service],
-        contents: Contents,
+        contents: ContentChanges,
         volumes: list[VolumeChange],
-    ) -> Steps:
+    ) -> DeploymentSteps:
         if not services and not gone and all(file.key in contents.same for file in self._files):
-            return Steps([], [], [], [], [])
+            return DeploymentSteps([], [], [], [], [])
         needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
         if needs and (allowed := allowed_by_policy(self._client)) is not None:
             check_policy(needs, [self._project.source], allowed)
@@ -333,9 +333,9 @@ class Planner:
     def _change(
         self,
         name: str,
-        before: Snapshot,
+        before: ProjectSnapshot,
         network_names: dict[str, str],
-        contents: Contents,
+        contents: ContentChanges,
         rerun: str,
     ) -> ServiceChange | None:
         request, service = self._requests[name], before.services.get(name)

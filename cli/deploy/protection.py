@@ -11,7 +11,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.domains import domain_labels
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.stack.deployment import Steps
+from pyswarm.cli.deploy.stack.deployment import DeploymentSteps
 from pyswarm.cli.specs.domains import labels_in
 from pyswarm.cli.specs.release import is_before
 from pyswarm.common.domains.labels import read_labels
@@ -29,7 +29,7 @@ _FIRST_CLOSING_RELEASE = (0, 5)
 
 
 def left_unprotected(
-    client: Client, project: Project, present: Mapping[str, Service], steps: Steps
+    client: Client, project: Project, present: Mapping[str, Service], steps: DeploymentSteps
 ) -> Iterator[str]:
     """The warnings for protected paths whose services are in the files, but not in the swarm after the steps.
     ``present`` are the stack's services by name."""
@@ -43,7 +43,7 @@ def left_unprotected(
                 yield f"{name} is not deployed, so {warning}"
 
 
-def removed_protection(client: Client, present: Mapping[str, Service], steps: Steps) -> Iterator[str]:
+def removed_protection(client: Client, present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
     """The warnings that the leader will give for the steps."""
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
@@ -64,11 +64,11 @@ def _closed_paths(client: Client) -> list[Domain]:
     return [Domain(each["Name"], each["Path"]) for each in domains if each["State"] == "closed"]
 
 
-def _gone(steps: Steps) -> set[str]:
+def _gone(steps: DeploymentSteps) -> set[str]:
     return {service["Spec"]["Name"] for service in steps.gone}
 
 
-def _specs_after(present: Mapping[str, Service], steps: Steps) -> dict[str, Spec]:
+def _specs_after(present: Mapping[str, Service], steps: DeploymentSteps) -> dict[str, Spec]:
     gone = _gone(steps)
     kept: dict[str, Spec] = {name: service["Spec"] for name, service in present.items() if name not in gone}
     return kept | {spec["Name"]: spec for spec in steps.services}

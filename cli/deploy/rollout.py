@@ -16,9 +16,9 @@ from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_sec
 from pyswarm.cli.deploy.history.notes import describe
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.move_in.guard import require_no_other
-from pyswarm.cli.deploy.plan import Choices, Plan, Planner
+from pyswarm.cli.deploy.plan import Choices, Planner, ProjectPlan
 from pyswarm.cli.deploy.project_data.capture import back_up_before
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.stopping import start_services
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
 from pyswarm.cli.deploy.unapplied import nothing_to_do
@@ -37,7 +37,7 @@ def deploy_project(
     *,
     quiet_build: bool = False,
     recorder: Recorder | None = None,
-) -> Plan:
+) -> ProjectPlan:
     """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out.
     Without a ``recorder``, it is no deployment of the history."""
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
@@ -79,7 +79,7 @@ def deploy_project(
     return plan
 
 
-def to_start(plan: Plan, translation: Translation, choices: Choices) -> list[str]:
+def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> list[str]:
     """The selected services that are stopped, and that the plan does not change."""
     names = _selected(translation, choices) - plan.services.keys()
     return [
@@ -88,7 +88,7 @@ def to_start(plan: Plan, translation: Translation, choices: Choices) -> list[str
 
 
 def unchanged_line(
-    project: Project, translation: Translation, choices: Choices, plan: Plan, *, builds: bool
+    project: Project, translation: Translation, choices: Choices, plan: ProjectPlan, *, builds: bool
 ) -> str:
     """What to say of an empty plan: the project is up to date only if all of it was compared, and is applied."""
     limits = {
@@ -106,7 +106,7 @@ def _selected(translation: Translation, choices: Choices) -> set[str]:
     return {spec["Name"] for spec in translation.stack.services} - choices.left_out
 
 
-def print_addresses(client: Client, names: list[str], snapshot: Snapshot) -> None:
+def print_addresses(client: Client, names: list[str], snapshot: ProjectSnapshot) -> None:
     """Prints where those of the services are reached that have domains or publish ports."""
     for name in names:
         warn_if_not_served(snapshot.services[name])

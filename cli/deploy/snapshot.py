@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import JobStatus, Node, Service, Task
 
 
-class Snapshot(NamedTuple):
+class ProjectSnapshot(NamedTuple):
     """Services by their names in the swarm, tasks by their service's id, and nodes by id. ``up_to_date`` has the
     ids of the tasks that match their service's spec."""
 
@@ -62,12 +62,12 @@ class Snapshot(NamedTuple):
         return "" if node is None else node["Spec"].get("Name") or node["Description"]["Hostname"]
 
 
-def take_snapshot(client: Client, stack: str) -> Snapshot:
+def take_snapshot(client: Client, stack: str) -> ProjectSnapshot:
     """Reads the stack's state with four requests, however many services it has."""
     return snapshot_of(client, filters_of(stack))
 
 
-def snapshot_of(client: Client, filters: dict[str, list[str]]) -> Snapshot:
+def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapshot:
     """The state of the services and tasks that match ``filters``."""
     tasks: dict[str, list[Task]] = defaultdict(list)
     for task in sorted(
@@ -77,10 +77,12 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> Snapshot:
     up_to_date = {task["ID"] for task in client.listed("tasks", {**filters, "_up-to-date": ["true"]})}
     # Read after the tasks: once a rollback has made the old tasks up to date again, its status is seen too.
     services = {service["Spec"]["Name"]: service for service in client.listed("services", filters)}
-    return Snapshot(services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")})
+    return ProjectSnapshot(
+        services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")}
+    )
 
 
-def poll_snapshot(client: Client, stack: str) -> Snapshot:
+def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
     """As ``take_snapshot``, for a command that waits: it outlasts an election."""
     return asked_again(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
 

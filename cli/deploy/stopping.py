@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.deploy.dependencies import dependencies_of, in_groups
-from pyswarm.cli.deploy.snapshot import Snapshot, poll_snapshot, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
 from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.cli.tasks.states import has_ended, is_live, is_stopped, rank, state_of
@@ -28,14 +28,14 @@ def request(client: Client, service: Service, verb: str, **query: str) -> None:
     warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
 
-def progress(snapshot: Snapshot, tasks: Iterable[Task], word: str) -> None:
+def progress(snapshot: ProjectSnapshot, tasks: Iterable[Task], word: str) -> None:
     """Prints Compose's line for each task."""
     for name in dict.fromkeys(map(snapshot.name, tasks)):
         note(f" Container {name} {word} ")
 
 
 def stop_services(
-    client: Client, stack: str, before: Snapshot, names: Collection[str], timeout_s: int | None
+    client: Client, stack: str, before: ProjectSnapshot, names: Collection[str], timeout_s: int | None
 ) -> None:
     """Stops the services, each once those that depend on it have ended. ``timeout_s`` replaces their grace
     periods."""
@@ -44,7 +44,12 @@ def stop_services(
 
 
 def stop_at_once(
-    client: Client, stack: str, before: Snapshot, names: list[str], timeout_s: int | None, words: tuple[str, str]
+    client: Client,
+    stack: str,
+    before: ProjectSnapshot,
+    names: list[str],
+    timeout_s: int | None,
+    words: tuple[str, str],
 ) -> None:
     """Returns when the tasks have ended, except on nodes that are down. ``words`` are printed before and after."""
     services = [before.services[name] for name in names]
@@ -83,7 +88,7 @@ def stop_before_removal(client: Client, stack: str, names: Collection[str] | Non
         warn(None, [f"the services end at once, not in the reverse order of depends_on: {exc}"])
 
 
-def start_services(client: Client, before: Snapshot, names: Collection[str]) -> None:
+def start_services(client: Client, before: ProjectSnapshot, names: Collection[str]) -> None:
     """Starts the services, without waiting. The swarm holds the tasks of each until its dependencies are there."""
     for group in in_groups(names, before.services):
         for name in group:

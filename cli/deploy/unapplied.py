@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import is_live
@@ -62,7 +62,7 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
     return [key for key, is_there in has.items() if not is_there]
 
 
-def nothing_to_do(project: str, snapshot: Snapshot, names: Collection[str], limits: Iterable[str]) -> str:
+def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:
     """What to say of an empty plan for the services ``names``. ``limits`` say what it leaves out."""
     behind = [
         name

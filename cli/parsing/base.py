@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 Function = Callable[..., Any]
 
 
-class Entry(NamedTuple):
+class LazyCommand(NamedTuple):
     """A command that is loaded when it runs: its place, its one-line help, and its other names in one text."""
 
     module: str
@@ -80,7 +80,7 @@ class _WithSwitchValues(click.Command):
 class LazyGroup(_WithSwitchValues, click.Group):
     """A group that knows its commands' names and help without importing them."""
 
-    def __init__(self, *args: Any, entries: dict[str, Entry] | None = None, **kwargs: Any) -> None:
+    def __init__(self, *args: Any, entries: dict[str, LazyCommand] | None = None, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._entries = entries or {}
 
@@ -166,12 +166,12 @@ def pass_client(function: Callable[..., Any]) -> Callable[..., Any]:
         from pyswarm.cli.api.choice import chosen_endpoint
         from pyswarm.cli.api.client import Client
         from pyswarm.cli.api.endpoint import DEFAULT_CONTEXT
-        from pyswarm.cli.api.host import Host
+        from pyswarm.cli.api.host import DaemonHost
 
         ctx = click.get_current_context()
         name = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
         endpoint = chosen_endpoint(ctx.find_root().params)
-        with closing(Host(endpoint, any_manager=name not in _FOR_ONE_HOST)) as host:
+        with closing(DaemonHost(endpoint, any_manager=name not in _FOR_ONE_HOST)) as host:
             try:
                 return function(Client(host), *args, **kwargs)
             except NoDaemon as exc:

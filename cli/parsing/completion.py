@@ -34,10 +34,10 @@ class Name(click.types.StringParamType):
 
         from pyswarm.cli.api.choice import chosen_endpoint
         from pyswarm.cli.api.client import Client
-        from pyswarm.cli.api.host import Host
+        from pyswarm.cli.api.host import DaemonHost
 
         try:
-            with closing(Host(chosen_endpoint(ctx.find_root().params), any_manager=True)) as host:
+            with closing(DaemonHost(chosen_endpoint(ctx.find_root().params), any_manager=True)) as host:
                 listed = Client(host, _LIMIT_S).get(_API_PATHS.get(self._kind, f"/{self._kind}s"))
         except CliError:
             return []

@@ -20,7 +20,7 @@ from pyswarm.cli.provision.checks import (
     ssh_destination,
     unhealthy_manager_addrs,
 )
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, examine, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_local_token, read_token
 from pyswarm.cli.provision.projects import print_projects
@@ -29,7 +29,7 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.common.version import VERSION
 
-_ManagerLogin = Callable[[], tuple[SshHost, Facts]]
+_ManagerLogin = Callable[[], tuple[SshHost, ServerFacts]]
 
 
 @command("add", "pyswarm node add root@192.0.2.4\npyswarm node add --role manager admin@192.0.2.5")
@@ -145,7 +145,7 @@ def _manager_for_ports(client: Client, login: _ManagerLogin) -> SshHost | None:
         return None
 
 
-def _log_in_to_manager(client: Client, logins: ExitStack) -> tuple[SshHost, Facts]:
+def _log_in_to_manager(client: Client, logins: ExitStack) -> tuple[SshHost, ServerFacts]:
     node = client.one("nodes", client.get("/info")["Swarm"]["NodeID"])
     endpoint = client.host.endpoint
     destination = endpoint.url if endpoint.url.startswith("ssh://") else ssh_destination(node)

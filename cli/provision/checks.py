@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.provision.facts import CONFIG_FILE, Facts
+from pyswarm.cli.provision.facts import CONFIG_FILE, ServerFacts
 from pyswarm.common.docker.labels import SSH_LABEL
 from pyswarm.common.text import abridged, is_hostname
 from pyswarm.common.version import VERSION
@@ -35,7 +35,7 @@ def is_newer(release: str) -> bool:
     return version_numbers(release) > version_numbers(VERSION)
 
 
-def install_problems(host: Facts) -> Iterator[str]:
+def install_problems(host: ServerFacts) -> Iterator[str]:
     """Why this client's release cannot be installed on the host."""
     oldest = _OLDEST_SYSTEMS.get(host.system)
     # Debian's testing has no version.
@@ -54,7 +54,7 @@ def install_problems(host: Facts) -> Iterator[str]:
     yield from config_problems(host)
 
 
-def config_problems(host: Facts) -> Iterator[str]:
+def config_problems(host: ServerFacts) -> Iterator[str]:
     """Why the daemon's configuration cannot be read."""
     try:
         host.settings()
@@ -62,7 +62,7 @@ def config_problems(host: Facts) -> Iterator[str]:
         yield f"{CONFIG_FILE} is invalid: {exc}"
 
 
-def join_problems(host: Facts, others: Sequence[Facts], nodes: Sequence[Node]) -> Iterator[str]:
+def join_problems(host: ServerFacts, others: Sequence[ServerFacts], nodes: Sequence[Node]) -> Iterator[str]:
     """Why the host cannot be in the swarm that has ``nodes``, together with the ``others``."""
     if host.node_id in {node["ID"] for node in nodes}:
         yield from config_problems(host)
@@ -75,7 +75,7 @@ def join_problems(host: Facts, others: Sequence[Facts], nodes: Sequence[Node]) -
             yield _same_hostname(host, other.name)
 
 
-def _newcomer_problems(host: Facts, nodes: Sequence[Node]) -> Iterator[str]:
+def _newcomer_problems(host: ServerFacts, nodes: Sequence[Node]) -> Iterator[str]:
     if host.is_member and not host.swarm:
         yield "it is in a swarm, and pyswarmd does not respond: 'journalctl -u pyswarmd' there says why"
         return
@@ -102,11 +102,11 @@ def _newcomer_problems(host: Facts, nodes: Sequence[Node]) -> Iterator[str]:
             yield _same_hostname(host, f"the node {node['ID']}")
 
 
-def _same_hostname(host: Facts, other: str) -> str:
+def _same_hostname(host: ServerFacts, other: str) -> str:
     return f"{other} has the same hostname, {host.hostname}: change one with 'hostnamectl hostname NAME'"
 
 
-def encryption_problems(host: Facts) -> Iterator[str]:
+def encryption_problems(host: ServerFacts) -> Iterator[str]:
     """Why the host cannot join an encrypted swarm."""
     if not host.can_encrypt:
         yield "its kernel has neither WireGuard nor /dev/net/tun: use another, or a swarm with --encrypted=false"
@@ -117,7 +117,7 @@ def is_encrypted(swarm: Swarm) -> bool:
     return bool((swarm["Spec"].get("Pyswarm") or {}).get("Encrypted"))
 
 
-def advertise_problems(host: Facts, wanted: str) -> Iterator[str]:
+def advertise_problems(host: ServerFacts, wanted: str) -> Iterator[str]:
     """Why the host cannot advertise an address or interface that the user has given, if any."""
     name = wanted.partition(":")[0]
     if name and name == host.translated_addr:
@@ -131,7 +131,7 @@ def advertise_problems(host: Facts, wanted: str) -> Iterator[str]:
         yield f'--advertise-addr "{wanted}" is not one of its addresses or interfaces: {known}'
 
 
-def node_of(host: Facts, nodes: Sequence[Node]) -> Node | None:
+def node_of(host: ServerFacts, nodes: Sequence[Node]) -> Node | None:
     """The host's node. While its daemon does not respond, that is the one with its hostname and address."""
     for node in nodes:
         is_alike = node["Description"]["Hostname"] == host.hostname and node["Status"]["Addr"] in host.addrs
@@ -140,7 +140,7 @@ def node_of(host: Facts, nodes: Sequence[Node]) -> Node | None:
     return None
 
 
-def is_resumable(swarm: Swarm, nodes: Sequence[Node], hosts: Sequence[Facts]) -> bool:
+def is_resumable(swarm: Swarm, nodes: Sequence[Node], hosts: Sequence[ServerFacts]) -> bool:
     """Whether ``swarm create`` made this swarm, of none but these hosts."""
     ids, addrs = {host.node_id for host in hosts}, {addr for host in hosts for addr in host.addrs}
     # An interrupted join can leave a node that its host does not know.

@@ -13,9 +13,15 @@ import click
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.context_store import Context, all_contexts, check_context_name, create_context, store_swarm
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.context_store import (
+    StoredContext,
+    all_contexts,
+    check_context_name,
+    create_context,
+    store_swarm,
+)
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.backup.store import print_key
 from pyswarm.cli.commands.context import known_swarm, switch_to
@@ -30,7 +36,7 @@ from pyswarm.cli.provision.checks import (
     is_resumable,
     join_problems,
 )
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.metrics_token import TOKEN_FILE, new_token, read_token
 from pyswarm.cli.provision.projects import print_projects
@@ -85,7 +91,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
     The hosts get this client's release. Users other than root need sudo. The first hosts become managers, and the
     swarm becomes the current context. After an interruption, run the same command again.
     """
-    options = plan.Options(
+    options = plan.ProvisionOptions(
         advertise_addr=given["advertise_addr"],
         addr_pools=[pool for pools in given["default_addr_pool"] for pool in pools],
         encrypted=given["encrypted"],
@@ -129,7 +135,7 @@ def create(destinations: tuple[str, ...], **given: Any) -> None:
         print_projects(first.client, emit)
 
 
-def _check(hosts: Hosts, options: plan.Options) -> SshHost:
+def _check(hosts: Hosts, options: plan.ProvisionOptions) -> SshHost:
     """Raises CliError unless all hosts can be in the swarm. Returns the host that is or becomes its manager."""
     hosts.examine()
     first, swarm, nodes = _resumed_swarm(hosts) or (hosts.all[0], {}, [])
@@ -172,7 +178,7 @@ def _swarm_of(manager: SshHost) -> tuple[Swarm, list[Node]]:
     return manager.client.get("/swarm"), manager.client.listed("nodes")
 
 
-def _context_name(wanted: str, first: SshHost, facts: Facts) -> str:
+def _context_name(wanted: str, first: SshHost, facts: ServerFacts) -> str:
     existing = _context_urls()
     if wanted and existing.get(wanted, first.url) != first.url:
         raise CliError(f'context "{wanted}" already exists, for {existing[wanted]}: choose another --name')
@@ -183,12 +189,12 @@ def _context_urls() -> dict[str, str]:
     return {context.endpoint.context: context.endpoint.url for context in all_contexts()[0]}
 
 
-def _metrics_token(first: SshHost, facts: Facts) -> str:
+def _metrics_token(first: SshHost, facts: ServerFacts) -> str:
     """A swarm that exists keeps its token, or its lack of one."""
     return read_token(first, facts) or ("" if facts.is_member else new_token())
 
 
-def _form(hosts: Hosts, first: SshHost, options: plan.Options) -> None:
+def _form(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> None:
     """Joins one host at a time, as each new manager changes the quorum."""
     managers = plan.choose_managers(list(hosts.facts.values()), options.managers)
     addr = "" if hosts.facts[first].is_member else _first_addr(hosts, first, options)
@@ -208,11 +214,11 @@ def _form(hosts: Hosts, first: SshHost, options: plan.Options) -> None:
         hosts.stop_if_failed("the swarm is not complete")
 
 
-def _first_addr(hosts: Hosts, first: SshHost, options: plan.Options) -> str:
+def _first_addr(hosts: Hosts, first: SshHost, options: plan.ProvisionOptions) -> str:
     return options.advertise_addr or hosts.facts[first].configured_addr or _best_addr(hosts, first)
 
 
-def _init(first: SshHost, addr: str, options: plan.Options) -> None:
+def _init(first: SshHost, addr: str, options: plan.ProvisionOptions) -> None:
     report(first, f"creating the swarm, at {addr}")
     first.client.post("/swarm/init", plan.init_request(options, addr))
 
@@ -227,7 +233,7 @@ def _best_addr(hosts: Hosts, first: SshHost) -> str:
     return plan.choose_advertise_addr(addrs, reached)
 
 
-def _reached(host: SshHost, first: Facts, addrs: Sequence[str]) -> set[str]:
+def _reached(host: SshHost, first: ServerFacts, addrs: Sequence[str]) -> set[str]:
     """The addresses at which the host finds the first one's SSH server.
 
     The host key is the proof, as private networks of different providers use the same addresses.
@@ -237,12 +243,12 @@ def _reached(host: SshHost, first: Facts, addrs: Sequence[str]) -> set[str]:
 
 
 def _use_context(name: str, url: str) -> None:
-    endpoint = Endpoint(url, context=name)
+    endpoint = DaemonEndpoint(url, context=name)
     # On a new connection and without sudo, as later commands connect.
-    with closing(Host(endpoint)) as host:
+    with closing(DaemonHost(endpoint)) as host:
         swarm = known_swarm(Client(host))
     if name not in _context_urls():
-        create_context(Context(endpoint))
+        create_context(StoredContext(endpoint))
     store_swarm(endpoint, swarm)
     switch_to(name)
 

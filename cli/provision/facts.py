@@ -47,7 +47,7 @@ fact host_keys "$(cut -d' ' -f2 /etc/ssh/ssh_host_*_key.pub | tr '\\n' ' ')"
 
 
 @dataclass(frozen=True, kw_only=True)
-class Facts:
+class ServerFacts:
     """``name`` is the host's SSH destination. Texts are empty for what the host does not have."""
 
     name: str
@@ -120,10 +120,10 @@ def parse_config(content: bytes) -> dict[str, Any]:
     return tomllib.loads(with_line_feeds(text_of(content)))
 
 
-def parse_facts(name: str, lines: Iterable[str]) -> Facts:
+def parse_facts(name: str, lines: Iterable[str]) -> ServerFacts:
     """Reads the output of ``PROBE``."""
     said = dict(line.partition("=")[::2] for line in lines)
-    return Facts(
+    return ServerFacts(
         name=name,
         hostname=said.get("hostname", ""),
         system=said.get("system", ""),

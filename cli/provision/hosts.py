@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from pyswarm.cli.api.remote.ssh_config import direct_addrs
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.provision.facts import PROBE, Facts, parse_facts
+from pyswarm.cli.provision.facts import PROBE, ServerFacts, parse_facts
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.common.text import abridged, escaped
 
@@ -23,7 +23,7 @@ def report(host: SshHost, text: str) -> None:
         print(escaped(f"{host.name}: {text}"), file=sys.stderr, flush=True)
 
 
-def examine(host: SshHost) -> Facts:
+def examine(host: SshHost) -> ServerFacts:
     """The facts of a host that is logged in to."""
 
     def show_waiting(line: str) -> None:
@@ -39,7 +39,7 @@ class Hosts:
 
     def __init__(self, destinations: Iterable[str]) -> None:
         self.all = [SshHost(destination) for destination in destinations]
-        self.facts: dict[SshHost, Facts] = {}
+        self.facts: dict[SshHost, ServerFacts] = {}
         self._failed: dict[str, None] = {}
 
     def close(self) -> None:
@@ -55,11 +55,11 @@ class Hosts:
             report(host, "checking")
             if self.attempt(host, lambda host: host.log_in()):
                 reached.append(host)
-        found: dict[SshHost, Facts] = {}
+        found: dict[SshHost, ServerFacts] = {}
         self.in_parallel(reached, lambda host: found.update({host: examine(host)}))
         self.facts = {host: found[host] for host in reached if host in found}
 
-    def examine_again(self, host: SshHost) -> Facts:
+    def examine_again(self, host: SshHost) -> ServerFacts:
         """Returns the current facts of a host that was examined before."""
         self.facts[host] = examine(host)
         return self.facts[host]

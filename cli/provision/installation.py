@@ -3,7 +3,7 @@
 import shlex
 
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.provision.facts import CONFIG_FILE, INSTALL_LOCK, Facts
+from pyswarm.cli.provision.facts import CONFIG_FILE, INSTALL_LOCK, ServerFacts
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.metrics_token import store_token
 from pyswarm.cli.provision.release import Release
@@ -41,7 +41,7 @@ def install(host: SshHost, release: Release) -> None:
         raise CliError(f"the installation failed: {_INSTALL_LOG} there has its whole output")
 
 
-def prepare(host: SshHost, facts: Facts, release: Release, metrics_token: str) -> None:
+def prepare(host: SshHost, facts: ServerFacts, release: Release, metrics_token: str) -> None:
     """Makes a host that is in no swarm ready to join one."""
     store_token(host, facts, metrics_token)
     if facts.has(release.checksum):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.node.update import change_node
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.health import DEFAULT_TIMEOUT_S, wait_until_healthy
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.provision.plan import node_labels
@@ -25,7 +25,7 @@ def has_joined(host: SshHost) -> bool:
     return bool(host.client.get("/info")["Swarm"]["NodeID"])
 
 
-def join(host: SshHost, facts: Facts, manager: Client, role: str, advertise_addr: str = "") -> None:
+def join(host: SshHost, facts: ServerFacts, manager: Client, role: str, advertise_addr: str = "") -> None:
     """Joins the manager's swarm. By default, the host advertises the address from which it reaches the manager."""
     swarm = manager.get("/info")["Swarm"]
     addrs = [each["Addr"] for each in swarm["RemoteManagers"]]
@@ -44,7 +44,7 @@ def source_addr(host: SshHost, addr: str) -> str:
     return str(json.loads(lines[0])[0].get("prefsrc", ""))
 
 
-def complete(host: SshHost, facts: Facts, manager: Client, role: str) -> None:
+def complete(host: SshHost, facts: ServerFacts, manager: Client, role: str) -> None:
     """Labels a host that has joined, promotes it if need be, and waits until it is healthy."""
     node_id = host.client.get("/info")["Swarm"]["NodeID"]
     label_node(manager, node_id, facts, promote=role == "manager")
@@ -53,7 +53,7 @@ def complete(host: SshHost, facts: Facts, manager: Client, role: str) -> None:
     report(host, f"ready, as the {node['Spec']['Role']} {node['Description']['Hostname']}")
 
 
-def label_node(manager: Client, node_id: str, facts: Facts, *, promote: bool = False) -> None:
+def label_node(manager: Client, node_id: str, facts: ServerFacts, *, promote: bool = False) -> None:
     """Records on its node how the host was reached."""
 
     def change(spec: NodeSpec) -> bool:

@@ -11,7 +11,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.commands.swarm.lock import read_unlock_key
 from pyswarm.cli.provision import health
 from pyswarm.cli.provision.checks import hostnames, node_of, ssh_destination
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import quoted_command
@@ -63,7 +63,7 @@ def known_destinations(nodes: Sequence[Node], command: str) -> list[str]:
 
 
 def examine_members(
-    hosts: Hosts, nodes: Sequence[Node], problems: Callable[[Facts], Iterable[str]]
+    hosts: Hosts, nodes: Sequence[Node], problems: Callable[[ServerFacts], Iterable[str]]
 ) -> dict[str, SshHost]:
     """Raises CliError unless all hosts are nodes without ``problems``. Returns them by their nodes' IDs."""
     hosts.examine()

@@ -5,7 +5,7 @@ import shlex
 from pathlib import Path
 
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.provision.facts import CONFIG_FILE, METRICS_TOKEN_SETTING, Facts, parse_config
+from pyswarm.cli.provision.facts import CONFIG_FILE, METRICS_TOKEN_SETTING, ServerFacts, parse_config
 from pyswarm.cli.provision.hosts import report
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.system.text_files import text_of
@@ -28,7 +28,7 @@ def new_token() -> str:
     return secrets.token_hex(32)
 
 
-def read_token(host: SshHost, facts: Facts) -> str:
+def read_token(host: SshHost, facts: ServerFacts) -> str:
     """The token that the host's metrics need; empty if they need none."""
     path = facts.metrics_token_file
     if not path:
@@ -48,14 +48,14 @@ def read_local_token() -> str:
         raise CliError(str(exc)) from exc
 
 
-def config_with_token(facts: Facts) -> bytes | None:
+def config_with_token(facts: ServerFacts) -> bytes | None:
     """The host's configuration with the setting; None if it names a token file of the user's own."""
     if METRICS_TOKEN_SETTING in facts.settings():
         return facts.config if facts.metrics_token_file == TOKEN_FILE else None
     return f'{METRICS_TOKEN_SETTING} = "{TOKEN_FILE}"\n{text_of(facts.config)}'.encode()
 
 
-def store_token(host: SshHost, facts: Facts, token: str) -> None:
+def store_token(host: SshHost, facts: ServerFacts, token: str) -> None:
     """Makes the host's metrics need the token, from the daemon's next start. No setting is ever removed."""
     if token and (config := config_with_token(facts)) is not None:
         host.check(_STORE, {"token": f"{token}\n".encode(), "config": config})

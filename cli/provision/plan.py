@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.provision.checks import CREATED_LABEL, Json, hostnames, is_encrypted, why_unhealthy
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.specs.backups import CREATED_WITH_S, apply_backup_interval, interval_text, swarm_interval_s
 from pyswarm.cli.specs.https import apply_https, https_of
 from pyswarm.common.docker.labels import PUBLIC_ADDR_LABEL, SSH_LABEL
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Swarm
 
 
-class Options(NamedTuple):
+class ProvisionOptions(NamedTuple):
     """The options of ``swarm create``. Those that were not given are empty or None."""
 
     managers: int
@@ -30,7 +30,7 @@ class Options(NamedTuple):
     volume_backup_every_s: int | None = None
 
 
-def init_request(options: Options, addr: str) -> Json:
+def init_request(options: ProvisionOptions, addr: str) -> Json:
     """The body of ``POST /swarm/init``, with the defaults of ``swarm create`` for options that were not given."""
     spec = {"Labels": {CREATED_LABEL: "true"}, "Pyswarm": {"Encrypted": options.encrypted is not False}}
     apply_https(spec, options.https)
@@ -39,7 +39,7 @@ def init_request(options: Options, addr: str) -> Json:
     return {"AdvertiseAddr": addr, "DefaultAddrPool": options.addr_pools, "Spec": spec}
 
 
-def resume_problems(options: Options, swarm: Swarm, manager: Facts) -> Iterator[str]:
+def resume_problems(options: ProvisionOptions, swarm: Swarm, manager: ServerFacts) -> Iterator[str]:
     """The options that contradict the swarm which an earlier run has created."""
     addr = manager.swarm["NodeAddr"]
     names = {"", addr, *(each.interface for each in manager.addresses if each.addr == addr)}
@@ -79,14 +79,14 @@ def manager_count_warnings(count: int) -> list[str]:
     return [] if count % 2 else [f"{count} managers tolerate no more failures than {count - 1}: add another"]
 
 
-def choose_managers(hosts: Sequence[Facts], count: int) -> set[str]:
+def choose_managers(hosts: Sequence[ServerFacts], count: int) -> set[str]:
     """The names of the hosts that are managers already, and of the first of the others."""
     present = [host.name for host in hosts if host.swarm.get("ControlAvailable")]
     others = [host.name for host in hosts if host.name not in present]
     return {*present, *others[: max(0, count - len(present))]}
 
 
-def own_addrs(first: Facts, others: Sequence[Facts]) -> list[str]:
+def own_addrs(first: ServerFacts, others: Sequence[ServerFacts]) -> list[str]:
     """The first host's addresses, without those that all virtual machines of a kind have, such as 10.0.2.15."""
     shared = {addr for host in others for addr in host.addrs}
     return [addr for addr in first.addrs if addr not in shared] or first.addrs
@@ -112,7 +112,7 @@ def choose_advertise_addr(addrs: Sequence[str], reached: Collection[str]) -> str
     return max(addrs, key=rank)
 
 
-def node_labels(labels: Mapping[str, str], host: Facts) -> dict[str, str]:
+def node_labels(labels: Mapping[str, str], host: ServerFacts) -> dict[str, str]:
     """A node's labels with the host's SSH destination, and with its public address if the host cannot know it."""
     changed = {**labels, SSH_LABEL: host.name}
     if host.translated_addr and not host.settings().get("public-addr"):

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, NamedTuple
 
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.common.network.host_addresses import is_public
 from pyswarm.common.text import abridged, is_number
 
@@ -21,7 +21,7 @@ NO_COMMON_NETWORK = (
 _DEFAULT_MANAGER_PORT = 2377
 
 
-class Peer(NamedTuple):
+class PlannedHost(NamedTuple):
     """A host as it will be in the swarm. ``manager_port`` is 0 for a worker."""
 
     name: str
@@ -32,11 +32,11 @@ class Peer(NamedTuple):
     is_serving: bool = False
 
 
-class Probe(NamedTuple):
+class PortProbe(NamedTuple):
     """A port that ``source`` has to reach on ``target``."""
 
-    source: Peer
-    target: Peer
+    source: PlannedHost
+    target: PlannedHost
     protocol: str
     port: int
     purpose: str
@@ -55,22 +55,22 @@ class Probe(NamedTuple):
         return f"{self.port}/{self.protocol} ({self.purpose})"
 
 
-def new_peer(host: Facts, advertise_addr: str, *, is_manager: bool) -> Peer:
+def new_peer(host: ServerFacts, advertise_addr: str, *, is_manager: bool) -> PlannedHost:
     """A host that is to join with an address or an interface, which may have a port. Raises ValueError."""
     name = advertise_addr.partition(":")[0]
     addr = str(IPv4Address(next((each.addr for each in host.addresses if each.interface == name), name)))
-    return Peer(host.name, addr, addr, _manager_port(host, advertise_addr) if is_manager else 0)
+    return PlannedHost(host.name, addr, addr, _manager_port(host, advertise_addr) if is_manager else 0)
 
 
-def member_peer(name: str, node: Node, promoted: Facts | None = None) -> Peer:
+def member_peer(name: str, node: Node, promoted: ServerFacts | None = None) -> PlannedHost:
     """A node of the swarm. ``promoted`` is its host, if that is to be a manager."""
     addr, _, port = (node.get("ManagerStatus") or {}).get("Addr", "").rpartition(":")
     addr = addr or node["Status"]["Addr"]
     manager_port = int(port) if port else _manager_port(promoted, "") if promoted else 0
-    return Peer(name, addr, node["Status"].get("DataPathAddr") or addr, manager_port, is_serving=bool(port))
+    return PlannedHost(name, addr, node["Status"].get("DataPathAddr") or addr, manager_port, is_serving=bool(port))
 
 
-def _manager_port(host: Facts, advertise_addr: str) -> int:
+def _manager_port(host: ServerFacts, advertise_addr: str) -> int:
     """As the daemon chooses it."""
     given = (text.partition(":")[2] for text in (str(host.settings().get("listen-addr", "")), advertise_addr))
     ports = (int(port) for port in given if is_number(port))
@@ -78,38 +78,38 @@ def _manager_port(host: Facts, advertise_addr: str) -> int:
 
 
 def needed_probes(
-    peers: Sequence[Peer], data_path_port: int, *, encrypted: bool, replicates: bool = False
-) -> Iterator[Probe]:
+    peers: Sequence[PlannedHost], data_path_port: int, *, encrypted: bool, replicates: bool = False
+) -> Iterator[PortProbe]:
     """All that is needed while no host is behind NAT. An encrypted swarm sends nothing to VXLAN's port.
     ``replicates``: the swarm has synchronous volumes, which use WireGuard in any case."""
     data_path = (data_path_port + 1, "WireGuard") if encrypted else (data_path_port, "VXLAN")
     for target in peers:
         for source in (peer for peer in peers if peer != target):
             if target.manager_port:
-                yield Probe(source, target, "tcp", target.manager_port, "cluster management")
-                yield Probe(source, target, "tcp", target.manager_port + 1, "joining nodes")
+                yield PortProbe(source, target, "tcp", target.manager_port, "cluster management")
+                yield PortProbe(source, target, "tcp", target.manager_port + 1, "joining nodes")
             if target.manager_port and source.manager_port:
-                yield Probe(source, target, "tcp", 2379, "etcd clients")
-                yield Probe(source, target, "tcp", 2380, "etcd peers")
-            yield Probe(source, target, "udp", data_path[0], f"overlay traffic, {data_path[1]}")
+                yield PortProbe(source, target, "tcp", 2379, "etcd clients")
+                yield PortProbe(source, target, "tcp", 2380, "etcd peers")
+            yield PortProbe(source, target, "udp", data_path[0], f"overlay traffic, {data_path[1]}")
             if replicates and not encrypted:
-                yield Probe(source, target, "udp", data_path_port + 1, "synchronous standbys, WireGuard")
+                yield PortProbe(source, target, "udp", data_path_port + 1, "synchronous standbys, WireGuard")
 
 
-def is_needed(probe: Probe, behind_nat: Collection[Peer]) -> bool:
+def is_needed(probe: PortProbe, behind_nat: Collection[PlannedHost]) -> bool:
     """A worker behind NAT only has to reach the managers, which relay its traffic in an encrypted swarm."""
     is_relayed = any(end in behind_nat and not end.manager_port for end in (probe.source, probe.target))
     return bool(probe.target.manager_port) or not is_relayed
 
 
 def closed_ports(
-    closed: Sequence[Probe], opened: Iterable[Probe], behind_nat: Collection[Peer]
-) -> Iterator[tuple[Peer, str]]:
+    closed: Sequence[PortProbe], opened: Iterable[PortProbe], behind_nat: Collection[PlannedHost]
+) -> Iterator[tuple[PlannedHost, str]]:
     """One sentence for each closed port of each target, or for all ports of a private address that some hosts do
     not reach at all."""
     connected = {(probe.source, probe.target) for probe in opened}
-    sources: dict[tuple[Peer, str], list[str]] = {}
-    unreached: dict[Peer, list[Probe]] = {}
+    sources: dict[tuple[PlannedHost, str], list[str]] = {}
+    unreached: dict[PlannedHost, list[PortProbe]] = {}
     for probe in closed:
         target = probe.target
         if target.manager_port and not is_public(target.addr) and (probe.source, target) not in connected:

@@ -15,7 +15,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.provision import joining, port_plan
 from pyswarm.cli.provision.checks import is_encrypted, node_of, why_unhealthy
 from pyswarm.cli.provision.hosts import Hosts, report
-from pyswarm.cli.provision.port_plan import Peer, Probe
+from pyswarm.cli.provision.port_plan import PlannedHost, PortProbe
 from pyswarm.cli.shared.errors import CliError
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ def check_new_swarm(
         swarm, nodes = first.client.get("/swarm"), first.client.listed("nodes")
     first_peer = _peer(hosts, first, nodes, first_addr, "", is_manager=True)
 
-    def peer(host: SshHost) -> Peer:
+    def peer(host: SshHost) -> PlannedHost:
         if host is first:
             return first_peer
         return _peer(hosts, host, nodes, "", first_peer.addr, is_manager=host.name in managers)
@@ -91,7 +91,7 @@ def check_new_node(
 
 def _peer(
     hosts: Hosts, host: SshHost, nodes: Sequence[Node], advertise_addr: str, toward: str, *, is_manager: bool
-) -> Peer:
+) -> PlannedHost:
     facts = hosts.facts[host]
     if node := node_of(facts, nodes):
         return port_plan.member_peer(host.name, node, facts if is_manager else None)
@@ -103,14 +103,14 @@ def _peer(
         raise CliError(f'{host.name} cannot advertise "{addr}": it is no IPv4 address or interface there') from exc
 
 
-def _check(logins: Mapping[Peer, SshHost], probes: Sequence[Probe], *, encrypted: bool) -> None:
+def _check(logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe], *, encrypted: bool) -> None:
     if not probes:
         return
     for host in logins.values():
         report(host, "trying ports")
     trial = _Trial(logins, probes)
 
-    def missing() -> list[Probe]:
+    def missing() -> list[PortProbe]:
         relayed = trial.behind_nat() if encrypted else ()
         return [probe for probe in probes if not trial.is_open(probe) and port_plan.is_needed(probe, relayed)]
 
@@ -134,19 +134,19 @@ def _check(logins: Mapping[Peer, SshHost], probes: Sequence[Probe], *, encrypted
 class _Trial:
     """Runs ``port_probe.py`` on the hosts, and collects the results by the numbers of the probes."""
 
-    def __init__(self, logins: Mapping[Peer, SshHost], probes: Sequence[Probe]) -> None:
+    def __init__(self, logins: Mapping[PlannedHost, SshHost], probes: Sequence[PortProbe]) -> None:
         self._logins = logins
         self._numbers = {probe: str(number) for number, probe in enumerate(probes)}
         self._token = secrets.token_hex(8)
         self._files = {_PROGRAM: resources.files(__package__).joinpath(_PROGRAM).read_bytes()}
         self._results: dict[str, str] = {}
 
-    def is_open(self, probe: Probe) -> bool:
+    def is_open(self, probe: PortProbe) -> bool:
         """A manager may refuse because it is just starting. If it goes on doing so, the join says that."""
         result = self._results.get(self._numbers[probe])
         return result in ("open", "translated") or (result == "refused" and probe.target.is_serving)
 
-    def behind_nat(self) -> set[Peer]:
+    def behind_nat(self) -> set[PlannedHost]:
         """The hosts whose packets have reached a manager from another address than their own."""
         return {
             probe.source
@@ -161,7 +161,7 @@ class _Trial:
         yield
         _side_by_side(lambda stop: stop(), stoppers)
 
-    def _start_listener(self, peer: Peer) -> Callable[[], None]:
+    def _start_listener(self, peer: PlannedHost) -> Callable[[], None]:
         """Returns the function that stops it."""
         host, started = self._logins[peer], threading.Event()
         ports = {str(probe.port) for probe in self._numbers if probe.target == peer and probe.protocol == "tcp"}
@@ -197,10 +197,10 @@ class _Trial:
         started.wait()
         return stop
 
-    def send(self, probes: Sequence[Probe]) -> None:
+    def send(self, probes: Sequence[PortProbe]) -> None:
         """Sends the probes from all their sources at once."""
 
-        def send_from(source: Peer) -> None:
+        def send_from(source: PlannedHost) -> None:
             own = (probe for probe in probes if probe.source == source and not probe.is_futile)
             arguments = [f"{self._numbers[each]},{each.protocol},{each.addr},{each.port}" for each in own]
             with _naming(self._logins[source]):

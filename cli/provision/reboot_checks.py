@@ -18,7 +18,7 @@ from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.provision.checks import hostnames, node_of
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report
 from pyswarm.cli.provision.members import can_unlock, examine_members
 from pyswarm.cli.provision.reboot_plan import is_needed_for_quorum, why_quorum_forbids
@@ -61,7 +61,7 @@ class RebootChecks:
         if reason:
             raise CliError(f"{host.name} was not rebooted: {reason}")
 
-    def _why_not_now(self, facts: Facts, node_id: str) -> str:
+    def _why_not_now(self, facts: ServerFacts, node_id: str) -> str:
         if obstacles := self._obstacles(facts):
             return obstacles[0]
         if not can_unlock(self._client, self.unlock_key):
@@ -73,7 +73,7 @@ class RebootChecks:
             return "it is no longer the same node of this swarm"
         return why_quorum_forbids(node_id, nodes, self._accepted_ids)
 
-    def _obstacles(self, facts: Facts) -> list[str]:
+    def _obstacles(self, facts: ServerFacts) -> list[str]:
         if self._local_node_id and facts.node_id == self._local_node_id:
             return [
                 "this command runs there, and would end with it: run it on your own machine or another manager"

@@ -12,7 +12,7 @@ from pyswarm.cli.api.ssh_host import SshHost
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.provision import health, installation, joining, plan
 from pyswarm.cli.provision.checks import hostnames, install_problems
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.provision.hosts import Hosts, report, resumable
 from pyswarm.cli.provision.members import examine_members, known_destinations, unlock, unlock_key
 from pyswarm.cli.provision.release import Release, own_release
@@ -69,7 +69,7 @@ class _Upgrader:
         self._unlock_key = key
         self._timeout_s = timeout_s
 
-    def upgrade(self, host: SshHost, facts: Facts, node_id: str) -> None:
+    def upgrade(self, host: SshHost, facts: ServerFacts, node_id: str) -> None:
         """Returns once the host runs the release, and is healthy."""
         is_current = facts.has(self._release.checksum)
         if not is_current:

@@ -19,7 +19,7 @@ MAX_SETTINGS_BYTES = 4 * MIB
 _CHUNK_BYTES = 64 * KIB
 
 
-class TooLarge(OSError):
+class InputTooLarge(OSError):
     """The input is larger than its limit."""
 
     def __init__(self, max_bytes: int) -> None:
@@ -33,7 +33,7 @@ def read_file(path: str | os.PathLike[str], max_bytes: int) -> bytes:
     with open(path, "rb") as file:
         status = os.fstat(file.fileno())
         if stat.S_ISREG(status.st_mode) and status.st_size > max_bytes:
-            raise TooLarge(max_bytes)
+            raise InputTooLarge(max_bytes)
         return _read(file, max_bytes)
 
 
@@ -46,7 +46,7 @@ def read_input_line(max_bytes: int) -> bytes:
     """The first line of standard input, without waiting for its writer to close it."""
     line = sys.stdin.buffer.readline(max_bytes + 1)
     if len(line) > max_bytes:
-        raise TooLarge(max_bytes)
+        raise InputTooLarge(max_bytes)
     return line
 
 
@@ -60,7 +60,7 @@ def _read(file: BinaryIO, max_bytes: int) -> bytes:
     content = io.BytesIO()
     while chunk := file.read(_CHUNK_BYTES):
         if content.tell() + len(chunk) > max_bytes:
-            raise TooLarge(max_bytes)
+            raise InputTooLarge(max_bytes)
         content.write(chunk)
         if len(chunk) < _CHUNK_BYTES:  # the end; a terminal would ask for a second Ctrl-D
             break

@@ -22,7 +22,7 @@ _READING_ALONE = frozenset({"events", "info", "status", "version"})
 _FLAGS_WITH_VALUE = frozenset({"-H", "--host", "-c", "--context", "--tlscacert", "--tlscert", "--tlskey"})
 
 
-class Changes:
+class ChangeCounter:
     """Counts the changes that this command, and thus this process, requested."""
 
     def __init__(self) -> None:
@@ -57,4 +57,4 @@ def _reads(argv: list[str]) -> bool:
     return not group or group in _READING_ALONE or verb in _READING or {"--help", "-h"} & {*argv} != set()
 
 
-CHANGES = Changes()
+CHANGES = ChangeCounter()

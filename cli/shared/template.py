@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.gotemplate import Budget, TemplateError, execute, parse_once
+from pyswarm.common.gotemplate import StepBudget, TemplateError, execute, parse_once
 from pyswarm.common.gotemplate.parse import Pipeline
 from pyswarm.common.gotemplate.printf import text_of
 from pyswarm.common.text import escaped
@@ -85,7 +85,7 @@ class Template:
         """The text for ``data``, a mapping of fields. Raises FormatError."""
         try:
             return execute(
-                self._blocks, data, _FUNCTIONS, sys.maxsize, budget=Budget(sys.maxsize), missing_allowed=True
+                self._blocks, data, _FUNCTIONS, sys.maxsize, budget=StepBudget(sys.maxsize), missing_allowed=True
             ).text
         except TemplateError as exc:
             raise FormatError(f"template: {exc}") from exc

@@ -10,7 +10,7 @@ from urllib.parse import unquote_plus
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.http import Reply
+from pyswarm.cli.api.http import HttpReply
 from pyswarm.cli.parsing.base import ParsedType, together
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.log_frames import HEADER_BYTES, SYSTEM
@@ -34,7 +34,7 @@ _SAID = "Error grabbing logs: "
 _NOTICE = "warning: "
 
 
-class Origin(NamedTuple):
+class LogOrigin(NamedTuple):
     """Where a line comes from. ``details`` are the log driver's attributes."""
 
     node_id: str
@@ -43,7 +43,7 @@ class Origin(NamedTuple):
     details: dict[str, str]
 
 
-def received(client: Client, reply: Reply) -> Iterator[bytes]:
+def received(client: Client, reply: HttpReply) -> Iterator[bytes]:
     """The data of a stream as it arrives."""
     while data := client.received(reply.read_some):
         yield data
@@ -57,7 +57,7 @@ class LogLines:
     """
 
     def __init__(
-        self, prefix: Callable[[Origin], str] | None, *, timestamps: bool, prefix_first: bool = False
+        self, prefix: Callable[[LogOrigin], str] | None, *, timestamps: bool, prefix_first: bool = False
     ) -> None:
         self._prefix = prefix
         self._timestamps = timestamps
@@ -91,7 +91,7 @@ class LogLines:
         self._rest = data[position:]
         return frames
 
-    def _formatted(self, text: bytes, prefix: Callable[[Origin], str]) -> bytes:
+    def _formatted(self, text: bytes, prefix: Callable[[LogOrigin], str]) -> bytes:
         time_text = b""
         if self._timestamps:
             time_text, _, text = text.partition(b" ")
@@ -103,13 +103,13 @@ class LogLines:
         return head + time_text + text if self._prefix_first else time_text + head + text
 
 
-def origin_of(context: str) -> Origin:
+def origin_of(context: str) -> LogOrigin:
     """Reads the details that come before the text of a line."""
     given = (pair.partition("=")[::2] for pair in context.split(","))
     pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
     if not {_NODE, _SERVICE, _TASK} <= pairs.keys():
         raise CliError("the daemon sent a log line that names no task")
-    return Origin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs)
+    return LogOrigin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs)
 
 
 def notice_of(said: bytes) -> bytes:

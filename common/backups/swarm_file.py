@@ -35,7 +35,7 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
     state_bytes: int
 
 
-class Backup(msgspec.Struct, frozen=True):
+class SwarmBackupFile(msgspec.Struct, frozen=True):
     """The content of a backup file."""
 
     head: Head
@@ -45,14 +45,14 @@ class Backup(msgspec.Struct, frozen=True):
         return f"Backup({self.head!r})"
 
 
-def encode_backup(backup: Backup) -> bytes:
+def encode_backup(backup: SwarmBackupFile) -> bytes:
     """Returns the file's content."""
     head = msgspec.msgpack.encode(backup.head)
     body = b"".join((_MAGIC, b"%d" % FORMAT, _HEAD_LENGTH.pack(len(head)), head, backup.state))
     return body + hashlib.sha256(body).digest()
 
 
-def decode_backup(content: bytes, name: str = "this") -> Backup:
+def decode_backup(content: bytes, name: str = "this") -> SwarmBackupFile:
     """Reads what ``encode_backup`` returned. Raises InvalidArgument, with the cause, for anything else; ``name``
     is what the message calls the file."""
     start = len(_MAGIC) + 1
@@ -79,4 +79,4 @@ def decode_backup(content: bytes, name: str = "this") -> Backup:
         raise InvalidArgument(f"{name} is cut off: it has {len(content)} of {whole} bytes")
     if len(content) > whole or hashlib.sha256(content[:-_SUM_BYTES]).digest() != content[-_SUM_BYTES:]:
         raise InvalidArgument(f"{name} is corrupt: its checksum is wrong; use another backup")
-    return Backup(head, content[begin + length : -_SUM_BYTES])
+    return SwarmBackupFile(head, content[begin + length : -_SUM_BYTES])

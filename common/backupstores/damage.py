@@ -1,6 +1,6 @@
 """Tells errors that mean damage in a repository from others, such as a lack of memory. Pure."""
 
-from pyswarm.common.backupstores.requests import Request
+from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.errors import FailedPrecondition
 
 _DAMAGED_FILE = "a file of the backups is"
@@ -20,7 +20,7 @@ _SIGNS = (
 class DamagedFile(FailedPrecondition):
     """The store answers, but does not have a file of the repository as it was written."""
 
-    def __init__(self, request: Request, state: str) -> None:
+    def __init__(self, request: StoreRequest, state: str) -> None:
         super().__init__(f"{_DAMAGED_FILE} {state}: {request.type}/{request.name[:12]}")
 
 

@@ -28,7 +28,7 @@ _NAME = re.compile("[0-9a-f]{64}")
 _VOLUME_ID = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
-class Request(msgspec.Struct, frozen=True):
+class StoreRequest(msgspec.Struct, frozen=True):
     """``name`` is the SHA-256 of the file's content; lists and the config have none. ``offset`` and ``length``
     are the range to get."""
 
@@ -47,7 +47,7 @@ class RelayRequest(msgspec.Struct, frozen=True):
     """Opens a stream to a manager. The node sends the request's body, and then reads the result."""
 
     grant: RepositoryGrant
-    request: Request
+    request: StoreRequest
 
 
 class DiskRequest(msgspec.Struct, frozen=True):
@@ -58,10 +58,10 @@ class DiskRequest(msgspec.Struct, frozen=True):
     addr: str
     volume_id: str
     access: RepositoryAccess
-    request: Request
+    request: StoreRequest
 
 
-def authorize(request: Request, access: RepositoryAccess) -> None:
+def authorize(request: StoreRequest, access: RepositoryAccess) -> None:
     """Raises PermissionDenied unless ``access`` allows the request, and InvalidArgument for a malformed one."""
     if request.type == "records":
         raise PermissionDenied("only the leader may use the records of backups")
@@ -76,7 +76,9 @@ def authorize(request: Request, access: RepositoryAccess) -> None:
         raise PermissionDenied("this node may only read the backups of this volume")
 
 
-def execute(store: ObjectStore, volume_id: str, access: RepositoryAccess, request: Request, body: bytes) -> bytes:
+def execute(
+    store: ObjectStore, volume_id: str, access: RepositoryAccess, request: StoreRequest, body: bytes
+) -> bytes:
     """Carries out a request that ``authorize`` has allowed, in the repository of a volume. Blocks.
 
     Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``. The
@@ -116,7 +118,7 @@ def listed_names(listing: bytes) -> set[str]:
         raise FailedPrecondition(f"the store's list of files cannot be read: {exc}") from exc
 
 
-def _refuse_changes(store: ObjectStore, root: str, request: Request, body: bytes) -> None:
+def _refuse_changes(store: ObjectStore, root: str, request: StoreRequest, body: bytes) -> None:
     """A file can be written again only with the same content, which makes retries safe and repairs a cut one."""
     if request.type not in ("config", "records") and hashlib.sha256(body).hexdigest() != request.name:
         raise InvalidArgument("the content of a file does not match its name")

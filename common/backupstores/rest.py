@@ -12,7 +12,7 @@ from typing import Any, TypeVar, get_args
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.backupstores.requests import FileType, Request, read_file
+from pyswarm.common.backupstores.requests import FileType, StoreRequest, read_file
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.http_runner import HttpLimits, LimitedServer
@@ -20,7 +20,7 @@ from pyswarm.common.runtime.http_runner import HttpLimits, LimitedServer
 T = TypeVar("T")
 
 #: Takes a request and its body to the store, and returns what ``requests.execute`` returned there.
-Send = Callable[[Request, bytes], Awaitable[bytes]]
+Send = Callable[[StoreRequest, bytes], Awaitable[bytes]]
 
 #: The sum of the pauses between the attempts of a request, while the store or the leader is away. The attempts do
 #: not count, as each takes long on a slow link. restic's own retries would end without the reason.
@@ -106,7 +106,7 @@ class _Handler:
             return web.Response(body=result, content_type=LIST_TYPE)
         return web.Response(body=result, status=206 if "Range" in http.headers else 200)
 
-    async def _send_with_retries(self, request: Request, body: bytes) -> bytes:
+    async def _send_with_retries(self, request: StoreRequest, body: bytes) -> bytes:
         paused_s, pause_s = 0.0, _FIRST_PAUSE_S
         while True:
             try:
@@ -118,7 +118,7 @@ class _Handler:
             paused_s, pause_s = paused_s + pause_s, min(pause_s * 1.5, _LONGEST_PAUSE_S)
 
 
-def parse_request(method: str, path: str, byte_range: str) -> Request:
+def parse_request(method: str, path: str, byte_range: str) -> StoreRequest:
     """What an HTTP request of restic asks for. Raises InvalidArgument."""
     file_type, _, name = path.removeprefix("/").partition("/")
     if method not in _VERBS or file_type not in get_args(FileType):
@@ -128,6 +128,6 @@ def parse_request(method: str, path: str, byte_range: str) -> Request:
     if found := _RANGE.fullmatch(byte_range):
         fields |= {"offset": int(found[1]), "length": int(found[2]) - int(found[1]) + 1 if found[2] else 0}
     try:
-        return msgspec.convert(fields, Request)
+        return msgspec.convert(fields, StoreRequest)
     except msgspec.ValidationError as exc:
         raise InvalidArgument(f"restic asked for an impossible range: {exc}") from exc

@@ -18,7 +18,7 @@ import urllib3
 from minio import Minio
 from minio.error import InvalidResponseError, MinioException, S3Error, ServerError
 
-from pyswarm.common.backupstores.s3_connections import MAX_OBJECT_BYTES, PIECE_BYTES, Connections
+from pyswarm.common.backupstores.s3_connections import MAX_OBJECT_BYTES, PIECE_BYTES, S3Connections
 from pyswarm.common.backupstores.s3_settings import REGION, default_region, parse_s3_url
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.limited_response import ResponseTooLarge
@@ -64,7 +64,7 @@ class S3Store:
         self._credentials = store.credentials
         if not store.credentials.access_key or not store.credentials.secret_key:
             raise InvalidArgument(f"{self._name} needs an access key and a secret key")
-        self._connections = Connections(uses_tls=self._location.uses_tls)
+        self._connections = S3Connections(uses_tls=self._location.uses_tls)
         try:
             self._client = self._client_for(self._location.region)
         except ValueError as exc:

@@ -58,7 +58,7 @@ class _TlsConnection(_Connection, HTTPSConnection):
     pass
 
 
-class Connections(urllib3.PoolManager):
+class S3Connections(urllib3.PoolManager):
     """Uses no proxy, follows no redirect and repeats no request. Raises ValueError for what no S3 server sends."""
 
     def __init__(self, *, uses_tls: bool) -> None:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from pyswarm.common.types import ImageInfo
 
 
-class Need(NamedTuple):
+class NeededImage(NamedTuple):
     """An image that a service needs. Without a ``key``, it is whatever has the ``name``."""
 
     service: str
@@ -18,7 +18,7 @@ class Need(NamedTuple):
         return image.key == self.key if self.key else self.name in image.names
 
 
-def spared(images: Iterable[ImageInfo], needs: Sequence[Need]) -> dict[str, str]:
+def spared(images: Iterable[ImageInfo], needs: Sequence[NeededImage]) -> dict[str, str]:
     """For the id of each image that has to stay, a service that needs it. That includes an image that only has the
     needed name: a host with other processors runs its own build."""
     by_key = {need.key: need.service for need in needs if need.key}

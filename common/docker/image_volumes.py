@@ -33,7 +33,7 @@ _MAX_PATH_CHARS_IN_NAME = 60
 UNCHECKED = "?"
 
 
-class MovedVolume(NamedTuple):
+class RemountedVolume(NamedTuple):
     """The data at a ``path`` that the image no longer declares is mounted at ``target``, or without one left out.
     ``source`` is that of the file's mount; empty for a volume of the image. ``former_source`` takes its place if
     the volume has the name of a service that was renamed."""
@@ -44,15 +44,15 @@ class MovedVolume(NamedTuple):
     former_source: str = ""
 
 
-def moved_volumes(container_labels: Mapping[str, str]) -> list[MovedVolume]:
+def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
     """What ``moves_label`` has written."""
     try:
-        return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[MovedVolume])
+        return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[RemountedVolume])
     except msgspec.DecodeError:
         return []
 
 
-def moves_label(moves: Iterable[MovedVolume]) -> str:
+def moves_label(moves: Iterable[RemountedVolume]) -> str:
     """The value of the label that has them."""
     return msgspec.json.encode(sorted(moves)).decode()
 

@@ -13,9 +13,9 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from pyswarm.common.docker.templates import TemplateValues, has_template, parse_within
-from pyswarm.common.gotemplate import Budget, Record, RenderResult, TemplateError, execute
+from pyswarm.common.gotemplate import GoStruct, RenderResult, StepBudget, TemplateError, execute
 from pyswarm.common.gotemplate.functions import FUNCTIONS
-from pyswarm.common.gotemplate.parse import Block
+from pyswarm.common.gotemplate.parse import TemplateBlock
 
 #: For all names of a new service together.
 MAX_NAME_STEPS: Final = 2_000
@@ -36,7 +36,7 @@ _PLACEHOLDERS = {
 }
 
 #: A result with placeholders, or the blocks to execute for each task, or None if the text cannot be parsed.
-_Prepared = RenderResult | list[Block] | None
+_Prepared = RenderResult | list[TemplateBlock] | None
 
 
 @lru_cache(maxsize=1024)
@@ -44,13 +44,13 @@ def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[Render
     """The result for each text, or None if its template is invalid or exceeds a budget. The check of a spec does
     not see work in a branch that only some tasks take, so the budgets apply here too."""
     prepared = _prepare_stored(texts, _with_placeholders(values))
-    budget = Budget(MAX_TASK_STEPS)
+    budget = StepBudget(MAX_TASK_STEPS)
     return tuple(_finish(one, values, budget) for one in prepared)
 
 
 def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None:
     """``MAX_NAME_STEPS`` or ``MAX_TASK_STEPS``, if the names of a new service take more."""
-    of_service, of_task = Budget(MAX_NAME_STEPS), Budget(MAX_TASK_STEPS)
+    of_service, of_task = StepBudget(MAX_NAME_STEPS), StepBudget(MAX_TASK_STEPS)
     shared = _with_placeholders(values)
     for text in texts:
         _finish(_prepare(text, shared, of_service), values, of_task)
@@ -64,11 +64,11 @@ def _with_placeholders(values: TemplateValues) -> TemplateValues:
 
 @lru_cache(maxsize=1024)
 def _prepare_stored(texts: tuple[str, ...], shared: TemplateValues) -> tuple[_Prepared, ...]:
-    budget = Budget(_MAX_STORED_NAME_STEPS)
+    budget = StepBudget(_MAX_STORED_NAME_STEPS)
     return tuple(_prepare(text, shared, budget) for text in texts)
 
 
-def _prepare(text: str, shared: TemplateValues, budget: Budget) -> _Prepared:
+def _prepare(text: str, shared: TemplateValues, budget: StepBudget) -> _Prepared:
     if not has_template(text):
         return RenderResult(text, frozenset())
     prepared: _Prepared = None
@@ -79,7 +79,7 @@ def _prepare(text: str, shared: TemplateValues, budget: Budget) -> _Prepared:
     return prepared
 
 
-def _finish(prepared: _Prepared, values: TemplateValues, budget: Budget) -> RenderResult | None:
+def _finish(prepared: _Prepared, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
     if isinstance(prepared, RenderResult):
         text = prepared.text
         if _MARK in text:
@@ -94,7 +94,7 @@ def _finish(prepared: _Prepared, values: TemplateValues, budget: Budget) -> Rend
 
 def _guarded(function: Callable[..., Any]) -> Callable[..., Any]:
     def call(*values: Any) -> Any:
-        if any(isinstance(value, Record) or (isinstance(value, str) and _MARK in value) for value in values):
+        if any(isinstance(value, GoStruct) or (isinstance(value, str) and _MARK in value) for value in values):
             raise TemplateError("the result differs from task to task")
         return function(*values)
 

@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 
 from pyswarm.common.errors import InvalidArgument
-from pyswarm.common.gotemplate import Budget, Record, RenderResult, TemplateError, execute, parse
+from pyswarm.common.gotemplate import GoStruct, RenderResult, StepBudget, TemplateError, execute, parse
 from pyswarm.common.gotemplate.budget import PARSED_CHARS_PER_STEP
-from pyswarm.common.gotemplate.parse import Block
+from pyswarm.common.gotemplate.parse import TemplateBlock
 from pyswarm.common.text import MAX_EXCERPT_CHARS, excerpt, one_line
 from pyswarm.common.types import NodeDescription, Task
 
@@ -45,7 +45,7 @@ class TemplateValues(msgspec.Struct, frozen=True):
         """Leaves out the labels, as a dict has no hash."""
         return hash((self.service_id, self.service_name, self.node_id, self.task_id, self.task_slot))
 
-    def record(self) -> Record:
+    def record(self) -> GoStruct:
         """The values as fields of a template's data."""
         platform = {"Architecture": self.node_arch, "OS": self.node_os}
         parts: dict[str, dict[str, Any]] = {
@@ -53,11 +53,11 @@ class TemplateValues(msgspec.Struct, frozen=True):
             "Node": {
                 "ID": self.node_id,
                 "Hostname": self.node_hostname,
-                "Platform": Record(platform, ".Node.Platform"),
+                "Platform": GoStruct(platform, ".Node.Platform"),
             },
             "Task": {"ID": self.task_id, "Name": self.task_name, "Slot": self.task_slot},
         }
-        return Record({name: Record(fields, f".{name}") for name, fields in parts.items()})
+        return GoStruct({name: GoStruct(fields, f".{name}") for name, fields in parts.items()})
 
 
 FIELDS = (
@@ -110,7 +110,7 @@ def expand(text: str, values: TemplateValues, where: str) -> str:
 
 def expander(values: TemplateValues) -> Callable[[str, str], str]:
     """A function like ``expand`` for all texts of one service, which limits what they take together."""
-    budget, chars = Budget(), 0
+    budget, chars = StepBudget(), 0
 
     def expand_one(text: str, where: str) -> str:
         nonlocal chars
@@ -134,7 +134,7 @@ def expander(values: TemplateValues) -> Callable[[str, str], str]:
     return expand_one
 
 
-def try_expand(text: str, values: TemplateValues, budget: Budget) -> RenderResult | None:
+def try_expand(text: str, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
     """None if the template is invalid or exceeds the budget."""
     try:
         return _render(text, values, budget)
@@ -142,22 +142,22 @@ def try_expand(text: str, values: TemplateValues, budget: Budget) -> RenderResul
         return None
 
 
-def _render(text: str, values: TemplateValues, budget: Budget) -> RenderResult:
+def _render(text: str, values: TemplateValues, budget: StepBudget) -> RenderResult:
     if not has_template(text):
         return RenderResult(text, frozenset())
     return execute(parse_within(text, budget), values.record(), budget=budget)
 
 
-def parse_within(text: str, budget: Budget) -> tuple[Block, ...]:
+def parse_within(text: str, budget: StepBudget) -> tuple[TemplateBlock, ...]:
     """Pays before parsing. Raises TemplateError."""
     budget.spend(len(text) // PARSED_CHARS_PER_STEP)
     return parse(text)
 
 
-def filled(text: str, values: TemplateValues, where: str, budget: Budget | None = None) -> RenderResult:
+def filled(text: str, values: TemplateValues, where: str, budget: StepBudget | None = None) -> RenderResult:
     """The same as ``expand``, with the fields that the result depends on."""
     try:
-        return _render(text, values, budget or Budget())
+        return _render(text, values, budget or StepBudget())
     except TemplateError as exc:
         hint = f"; there are {', '.join(FIELDS)}" if "evaluate field" in str(exc) else ""
         reason = one_line(str(exc), 2 * MAX_EXCERPT_CHARS) + hint

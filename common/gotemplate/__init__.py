@@ -4,9 +4,9 @@
 predefines, and ``budget`` limits the work.
 """
 
-from pyswarm.common.gotemplate.budget import Budget
-from pyswarm.common.gotemplate.execute import Record, RenderResult, execute
+from pyswarm.common.gotemplate.budget import StepBudget
+from pyswarm.common.gotemplate.execute import GoStruct, RenderResult, execute
 from pyswarm.common.gotemplate.lex import TemplateError
 from pyswarm.common.gotemplate.parse import parse, parse_once
 
-__all__ = ["Budget", "Record", "RenderResult", "TemplateError", "execute", "parse", "parse_once"]
+__all__ = ["GoStruct", "RenderResult", "StepBudget", "TemplateError", "execute", "parse", "parse_once"]

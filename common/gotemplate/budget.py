@@ -9,7 +9,7 @@ CHARS_PER_STEP = 16
 PARSED_CHARS_PER_STEP = 4
 
 
-class Budget:
+class StepBudget:
     """The steps that one or several templates may take together. Those of a template that fails count too."""
 
     __slots__ = ("_spent_steps", "max_steps")

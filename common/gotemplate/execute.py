@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from pyswarm.common.gotemplate.budget import CHARS_PER_STEP, Budget
+from pyswarm.common.gotemplate.budget import CHARS_PER_STEP, StepBudget
 from pyswarm.common.gotemplate.functions import FUNCTIONS, SHORT_CIRCUITS, is_true
 from pyswarm.common.gotemplate.lex import TemplateError
-from pyswarm.common.gotemplate.parse import Block, Operand, Pipeline
+from pyswarm.common.gotemplate.parse import Operand, Pipeline, TemplateBlock
 from pyswarm.common.gotemplate.printf import text_of, type_name
 
 MAX_CHARS = 1_000_000
@@ -15,7 +15,7 @@ MAX_CHARS = 1_000_000
 MAX_VARIABLES = 100
 
 
-class Record:
+class GoStruct:
     """Stands for one of Go's structs: asking for a field that it does not have is an error."""
 
     __slots__ = ("fields", "path")
@@ -36,19 +36,19 @@ class RenderResult(NamedTuple):
 
 
 def execute(
-    blocks: tuple[Block, ...],
+    blocks: tuple[TemplateBlock, ...],
     data: Any,
     functions: Mapping[str, Callable[..., Any]] = MappingProxyType({}),
     max_chars: int = MAX_CHARS,
     *,
-    budget: Budget | None = None,
+    budget: StepBudget | None = None,
     missing_allowed: bool = False,
 ) -> RenderResult:
     """Fills in the blocks, with ``functions`` in addition to Go's; raises TemplateError.
 
     A key that a map does not have is an error, or with ``missing_allowed`` has no value.
     """
-    run = _Run(data, {**FUNCTIONS, **functions}, max_chars, budget or Budget(), missing_allowed)
+    run = _Run(data, {**FUNCTIONS, **functions}, max_chars, budget or StepBudget(), missing_allowed)
     run.all(blocks, data)
     return RenderResult("".join(run.written), frozenset(run.read))
 
@@ -67,7 +67,7 @@ class _Run:
         data: Any,
         functions: Mapping[str, Callable[..., Any]],
         max_chars: int,
-        budget: Budget,
+        budget: StepBudget,
         missing_allowed: bool,
     ) -> None:
         self._functions = functions
@@ -79,7 +79,7 @@ class _Run:
         self._variables: list[tuple[str, Any]] = [("$", data)]
         self._chars = 0
 
-    def all(self, blocks: tuple[Block, ...], dot: Any) -> None:
+    def all(self, blocks: tuple[TemplateBlock, ...], dot: Any) -> None:
         """Writes the output of the blocks. The variables that they declare end with them."""
         known = len(self._variables)
         try:
@@ -88,7 +88,7 @@ class _Run:
         finally:
             del self._variables[known:]
 
-    def _block(self, block: Block, dot: Any) -> None:
+    def _block(self, block: TemplateBlock, dot: Any) -> None:
         self._spend(1)
         match block.kind:
             case "text":
@@ -113,7 +113,7 @@ class _Run:
         self._spend(len(text) // CHARS_PER_STEP)
         self.written.append(text)
 
-    def _branch(self, block: Block, dot: Any) -> None:
+    def _branch(self, block: TemplateBlock, dot: Any) -> None:
         value = self._pipeline(block.pipeline, dot)
         if block.kind == "range":
             self._range(block, value, dot)
@@ -122,7 +122,7 @@ class _Run:
         else:
             self.all(block.other, dot)
 
-    def _range(self, block: Block, value: Any, dot: Any) -> None:
+    def _range(self, block: TemplateBlock, value: Any, dot: Any) -> None:
         if not isinstance(value, Mapping | list | None):
             raise TemplateError(f"range can't iterate over type {type_name(value)}")
         if not value:
@@ -220,11 +220,11 @@ class _Run:
         return value
 
     def _field(self, value: Any, name: str) -> Any:
-        if isinstance(value, Record):
+        if isinstance(value, GoStruct):
             if name not in value.fields:
                 raise TemplateError(f"can't evaluate field {name} in {value.path or 'the template'}")
             found = value.fields[name]
-            if not isinstance(found, Record):
+            if not isinstance(found, GoStruct):
                 self.read.add(f"{value.path}.{name}")
             return found
         if isinstance(value, Mapping):
@@ -243,7 +243,7 @@ class _Run:
         """Pays for the size of a value, and notes all fields of a record as read."""
         if isinstance(value, str):
             self._spend(len(value) // CHARS_PER_STEP)
-        elif isinstance(value, Record):
+        elif isinstance(value, GoStruct):
             self._spend(len(value.fields))
             for name in value.fields:
                 self._read_whole(self._field(value, name))

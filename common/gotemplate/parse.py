@@ -33,27 +33,27 @@ class Pipeline(NamedTuple):
     declares: bool = False
 
 
-class Block(NamedTuple):
+class TemplateBlock(NamedTuple):
     """``kind`` is text, print, if, with, range, break or continue."""
 
     kind: str
     text: str = ""
     pipeline: Pipeline = Pipeline(())
-    body: tuple["Block", ...] = ()
-    other: tuple["Block", ...] = ()
+    body: tuple["TemplateBlock", ...] = ()
+    other: tuple["TemplateBlock", ...] = ()
 
 
-def parse(text: str) -> tuple[Block, ...]:
+def parse(text: str) -> tuple[TemplateBlock, ...]:
     """Parses a text into blocks; raises TemplateError."""
     return _kept(text) if len(text) <= MAX_KEPT_CHARS else parse_once(text)
 
 
 @lru_cache(maxsize=512)
-def _kept(text: str) -> tuple[Block, ...]:
+def _kept(text: str) -> tuple[TemplateBlock, ...]:
     return parse_once(text)
 
 
-def parse_once(text: str, functions: Container[str] = ()) -> tuple[Block, ...]:
+def parse_once(text: str, functions: Container[str] = ()) -> tuple[TemplateBlock, ...]:
     """Parses a text without keeping the result in the cache, with ``functions`` allowed in addition to Go's."""
     return _TemplateParser(text, functions).whole()
 
@@ -65,19 +65,19 @@ class _TemplateParser:
         self._scopes: list[set[str]] = [{"$"}]
         self._loops = 0
 
-    def whole(self) -> tuple[Block, ...]:
+    def whole(self) -> tuple[TemplateBlock, ...]:
         blocks, end = self._blocks()
         if end:
             raise TemplateError(f"unexpected {{{{{end[0].text}}}}}")
         return blocks
 
-    def _blocks(self) -> tuple[tuple[Block, ...], list[Token]]:
+    def _blocks(self) -> tuple[tuple[TemplateBlock, ...], list[Token]]:
         """Parses up to an else or end, and returns its tokens too; without one, up to the end of the text."""
-        blocks: list[Block] = []
+        blocks: list[TemplateBlock] = []
         for piece in self._pieces:
             if isinstance(piece, str):
                 if piece:
-                    blocks.append(Block("text", piece))
+                    blocks.append(TemplateBlock("text", piece))
                 continue
             keyword = piece[0].text if piece and piece[0].kind == "name" else ""
             if keyword in ("else", "end"):
@@ -87,14 +87,14 @@ class _TemplateParser:
             elif keyword in ("break", "continue"):
                 if not self._loops or len(piece) > 1:
                     raise TemplateError(f"{{{{{keyword}}}}} outside {{{{range}}}}")
-                blocks.append(Block(keyword))
+                blocks.append(TemplateBlock(keyword))
             elif keyword in ("define", "template", "block"):
                 raise TemplateError(f"{{{{{keyword}}}}} is not supported: there are no named templates")
             else:
-                blocks.append(Block("print", pipeline=self._pipeline(piece, "command")))
+                blocks.append(TemplateBlock("print", pipeline=self._pipeline(piece, "command")))
         return tuple(blocks), []
 
-    def _branch(self, keyword: str, words: list[Token]) -> Block:
+    def _branch(self, keyword: str, words: list[Token]) -> TemplateBlock:
         if len(self._scopes) > MAX_DEPTH:
             raise TemplateError("it is nested too deeply")
         self._scopes.append(set())
@@ -104,7 +104,7 @@ class _TemplateParser:
         self._loops += keyword == "range"
         body, end = self._blocks()
         self._loops -= keyword == "range"
-        other: tuple[Block, ...] = ()
+        other: tuple[TemplateBlock, ...] = ()
         if end and end[0].text == "else":
             rest = end[1:]
             if rest and rest[0].text in ("if", "with") and rest[0].text == keyword:
@@ -119,7 +119,7 @@ class _TemplateParser:
         if [token.text for token in end] != ["end"]:
             raise TemplateError(f"unexpected {{{{{end[0].text}}}}}")
         self._scopes.pop()
-        return Block(keyword, pipeline=pipeline, body=body, other=other)
+        return TemplateBlock(keyword, pipeline=pipeline, body=body, other=other)
 
     def _pipeline(self, words: list[Token], context: str) -> Pipeline:
         names: list[str] = []

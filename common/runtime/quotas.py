@@ -13,7 +13,7 @@ from pyswarm.common.errors import LimitReached
 from pyswarm.common.security.origin import Origin
 
 
-class Limit(NamedTuple):
+class QuotaLimit(NamedTuple):
     """``what`` is counted, in the plural, as errors name it."""
 
     what: str
@@ -32,18 +32,18 @@ def users_share(total: int) -> int:
 
 
 #: More than a host has containers; those that are attached to, or whose logs are followed, count as well.
-REQUESTS: Final = Limit("open requests on this host", total=4000, per_user=200)
+REQUESTS: Final = QuotaLimit("open requests on this host", total=4000, per_user=200)
 #: Clients keep idle connections too. What is left of the gateway's open files is for the unix socket.
-CONNECTIONS: Final = Limit("connections over TCP to this host", total=4000, per_user=400)
-EVENT_WATCHERS: Final = Limit("watchers of events on this manager", total=256, per_user=64)
-LOG_READERS: Final = Limit("readers of logs in the swarm", total=64, per_user=24)
-NODE_QUERIES: Final = Limit("unanswered queries to the node", total=64, per_user=32)
+CONNECTIONS: Final = QuotaLimit("connections over TCP to this host", total=4000, per_user=400)
+EVENT_WATCHERS: Final = QuotaLimit("watchers of events on this manager", total=256, per_user=64)
+LOG_READERS: Final = QuotaLimit("readers of logs in the swarm", total=64, per_user=24)
+NODE_QUERIES: Final = QuotaLimit("unanswered queries to the node", total=64, per_user=32)
 
 
 class Quota:
     """Counts what is in use of one limit."""
 
-    def __init__(self, limit: Limit) -> None:
+    def __init__(self, limit: QuotaLimit) -> None:
         self._limit = limit
         self._used = 0
         #: By the fingerprint of the user's certificate.

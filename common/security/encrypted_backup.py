@@ -26,7 +26,7 @@ _LATEST_DATE_S = 32_503_680_000
 OpenedBy = Literal["passphrase", "unlock key", "recovery key"]
 
 
-class Lock(msgspec.Struct, frozen=True):
+class EncryptionHeader(msgspec.Struct, frozen=True):
     """What opens a file. It is shown to people before decryption can notice damage, so decoding checks it."""
 
     opened_by: OpenedBy
@@ -36,19 +36,19 @@ class Lock(msgspec.Struct, frozen=True):
 
 def encrypt_backup(content: bytes, passphrase: str, opened_by: OpenedBy, made_at_s: float) -> bytes:
     """Returns the encrypted file for the content of a plain one."""
-    lock = Lock(opened_by, made_at_s, os.urandom(SALT_BYTES))
+    lock = EncryptionHeader(opened_by, made_at_s, os.urandom(SALT_BYTES))
     head = msgspec.msgpack.encode(lock)
     encrypted = _cipher(lock, passphrase).encrypt(content, head)
     return b"".join((ENCRYPTED_MAGIC, _LENGTH.pack(len(head)), head, encrypted))
 
 
-def lock_of(content: bytes, name: str = "this") -> Lock | None:
+def lock_of(content: bytes, name: str = "this") -> EncryptionHeader | None:
     """What opens the file; None if it is not encrypted. Raises InvalidArgument for a damaged one; ``name`` is what
     the message calls it."""
     if not content.startswith(ENCRYPTED_MAGIC):
         return None
     try:
-        return msgspec.msgpack.decode(_parts(content)[0], type=Lock)
+        return msgspec.msgpack.decode(_parts(content)[0], type=EncryptionHeader)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, struct.error) as exc:
         raise InvalidArgument(f"{name} is corrupt; take another backup") from exc
 
@@ -71,6 +71,6 @@ def _parts(content: bytes) -> tuple[bytes, bytes]:
     return content[begin:end], content[end:]
 
 
-def _cipher(lock: Lock, passphrase: str) -> FileCipher:
+def _cipher(lock: EncryptionHeader, passphrase: str) -> FileCipher:
     key = Scrypt(lock.salt, KEY_BYTES, n=_SCRYPT_COST, r=8, p=1).derive(passphrase.encode())
     return FileCipher(key, lock.salt, "backup")

@@ -47,7 +47,7 @@ class FilesQuery(Object, frozen=True):
     expected: bytes = b""
 
 
-class SyncOrder(Object, frozen=True):
+class EditOrder(Object, frozen=True):
     """Has a node receive changed files on ``archive``, write them to the volume, or discard them."""
 
     volume: str = ""

@@ -61,7 +61,7 @@ class DomainStatus(Object, frozen=True):
     redirect: str = ""
 
 
-class Listener(Object, frozen=True):
+class ListeningPort(Object, frozen=True):
     """A TCP port on which a container listens."""
 
     port: int

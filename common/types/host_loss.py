@@ -6,7 +6,7 @@ from enum import StrEnum
 from pyswarm.common.types.base import Object
 
 
-class Outcome(StrEnum):
+class LossOutcome(StrEnum):
     """What becomes of a service that has tasks or data on the host."""
 
     #: On other hosts, without any command.
@@ -16,7 +16,7 @@ class Outcome(StrEnum):
     BLOCKED = "blocked"
 
 
-class Problem(Object, frozen=True, omit_defaults=False):
+class LossObstacle(Object, frozen=True, omit_defaults=False):
     """Why something cannot continue, and what to change. Both are phrases without a full stop."""
 
     cause: str = ""
@@ -64,7 +64,7 @@ class GroupPlan(Object, frozen=True, omit_defaults=False):
     service_ids: tuple[str, ...] = ()
     node_id: str = ""
     hostname: str = ""
-    problem: Problem | None = None
+    problem: LossObstacle | None = None
     #: It fails over without a command.
     is_automatic: bool = False
 
@@ -74,7 +74,7 @@ class ServicePlan(Object, frozen=True, omit_defaults=False):
 
     service_id: str = ""
     name: str = ""
-    outcome: Outcome = Outcome.CONTINUES
+    outcome: LossOutcome = LossOutcome.CONTINUES
     #: Where the tasks go. The scheduler may choose other hosts for those without data.
     hostnames: tuple[str, ...] = ()
     #: The names of its volumes on the host.
@@ -82,7 +82,7 @@ class ServicePlan(Object, frozen=True, omit_defaults=False):
     #: It is stopped, scaled to zero or has ended, so only its data moves.
     is_idle: bool = False
     #: Set if it is blocked, or continues with fewer tasks.
-    problem: Problem | None = None
+    problem: LossObstacle | None = None
     notes: tuple[str, ...] = ()
     #: All of this in words, to follow the service's name. Set in replies only.
     text: str = ""
@@ -95,7 +95,7 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     hostname: str = ""
     is_down: bool = False
     #: Set if the other managers are no majority.
-    quorum: Problem | None = None
+    quorum: LossObstacle | None = None
     services: tuple[ServicePlan, ...] = ()
     groups: tuple[GroupPlan, ...] = ()
     #: The domains that resolve to this host only.
@@ -110,7 +110,7 @@ class HostLossPlan(Object, frozen=True, omit_defaults=False):
     @property
     def blocked(self) -> list[ServicePlan]:
         """The services that cannot continue."""
-        return [service for service in self.services if service.outcome is Outcome.BLOCKED]
+        return [service for service in self.services if service.outcome is LossOutcome.BLOCKED]
 
     @property
     def is_survivable(self) -> bool:

@@ -70,7 +70,7 @@ class HostsQuery(Object, frozen=True):
     groups: tuple[tuple[ServiceSpec, ...], ...] = ()
 
 
-class Host(Object, frozen=True):
+class HostAnswer(Object, frozen=True):
     """A node's part of the answer. ``fits``, ``paths`` and ``has_room`` are in the order of the query."""
 
     id: str = ""

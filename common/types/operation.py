@@ -66,7 +66,7 @@ class Operation(Object, frozen=True):
     error: str = ""
 
 
-class Progress(Object, frozen=True):
+class OperationProgress(Object, frozen=True):
     """How far the present step of an operation is. Only the leader knows that. A total of 0 is unknown."""
 
     done_bytes: int = 0
@@ -79,7 +79,7 @@ class OperationStatus(Object, frozen=True):
     """An operation as users are told of it. Not stored."""
 
     operation: Operation
-    progress: Progress = Progress()
+    progress: OperationProgress = OperationProgress()
 
 
 class StreamEnd(Object, frozen=True):
@@ -107,7 +107,7 @@ class JobOrder(Object, frozen=True):
     stream: StreamEnd | None = None
 
 
-class JobStatus(Object, frozen=True):
+class NodeJobStatus(Object, frozen=True):
     """How far a job is. Once it has ``ended``, it has a ``result`` or an error."""
 
     ended: bool = False

@@ -99,7 +99,7 @@ class Role(enum.Enum):
     PRIMARY = "primary"
 
 
-class Connection(enum.Enum):
+class DrbdConnection(enum.Enum):
     """DRBD's connection states, as far as they differ for the protocol."""
 
     #: Only StandAlone, or no connection configured: DRBD does not connect by itself.
@@ -110,7 +110,7 @@ class Connection(enum.Enum):
     CONNECTED = "connected"
 
 
-class Disk(enum.Enum):
+class DrbdDisk(enum.Enum):
     """DRBD's disk states."""
 
     #: DUnknown, a resource that is down, and the passing states Attaching, Negotiating, Failed and Detaching.
@@ -122,7 +122,7 @@ class Disk(enum.Enum):
     UP_TO_DATE = "up-to-date"
 
 
-class Copy(Object, frozen=True):
+class DrbdCopy(Object, frozen=True):
     """What a host has of a volume. DRBD's fields are from one reading."""
 
     #: As saved on the host. They outlast the copy's data, until the volume is removed.
@@ -131,9 +131,9 @@ class Copy(Object, frozen=True):
     #: The generation in which DRBD's metadata was created here; 0 without metadata.
     metadata_generation: Count = 0
     role: Role = Role.DOWN
-    connection: Connection = Connection.STANDALONE
-    disk: Disk = Disk.UNKNOWN
-    peer_disk: Disk = Disk.UNKNOWN
+    connection: DrbdConnection = DrbdConnection.STANDALONE
+    disk: DrbdDisk = DrbdDisk.UNKNOWN
+    peer_disk: DrbdDisk = DrbdDisk.UNKNOWN
     #: DRBD has frozen its I/O.
     is_suspended: bool = False
     #: The file system is mounted: from DRBD's device if there is metadata, and else from the image.
@@ -155,7 +155,7 @@ class SyncReport(Object, frozen=True):
     name: str = ""
     #: 0 if the host has had no order for the volume since its daemon started.
     counter: Count = 0
-    copy: Copy = Copy()
+    copy: DrbdCopy = DrbdCopy()
 
 
 class FenceRequest(Object, frozen=True):
@@ -168,7 +168,7 @@ class FenceRequest(Object, frozen=True):
     generation: Count = 0
 
 
-class Verdict(enum.Enum):
+class FenceVerdict(enum.Enum):
     """The answer to a ``FenceRequest``."""
 
     #: Ask again, as after any error.
@@ -182,4 +182,4 @@ class Verdict(enum.Enum):
 class FenceAnswer(Object, frozen=True):
     """The reply to a ``FenceRequest``."""
 
-    verdict: Verdict = Verdict.RETRY
+    verdict: FenceVerdict = FenceVerdict.RETRY

@@ -8,7 +8,7 @@ from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.log import configure_logging
 from pyswarm.common.text import escaped
 from pyswarm.daemon.doctor.diagnosis import diagnose
-from pyswarm.daemon.doctor.facts import Facts
+from pyswarm.daemon.doctor.facts import DoctorFacts
 from pyswarm.daemon.doctor.gather import facts_of_host
 from pyswarm.daemon.membership.preflight import check_root
 
@@ -45,7 +45,7 @@ def main() -> int:
     return int(any(problem.broken for problem in problems))
 
 
-def _summary(facts: Facts) -> list[str]:
+def _summary(facts: DoctorFacts) -> list[str]:
     """Returns what the host is, its engine's settings, its WireGuard and DRBD, which pyswarm does not choose."""
     lines = [f"{facts.hostname}: {facts.role or 'in no swarm'}"]
     if not facts.engine.error:

@@ -11,11 +11,11 @@ from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.network.wireguard import WIREGUARD_OVERHEAD_BYTES
 from pyswarm.common.nodes.disk_space import is_nearly_full, lacks_inodes
 from pyswarm.daemon.addresses import endpoint_of
-from pyswarm.daemon.doctor.facts import Facts, Listener
+from pyswarm.daemon.doctor.facts import DoctorFacts, ListeningProcess
 from pyswarm.daemon.doctor.firewall import SAVED_RULESET, blocked_containers, closed_ports, fails_at_boot
 from pyswarm.manager.resources.allocator.subnets import MIN_MTU
 from pyswarm.overlay.api import RESOLVER_ADDR, overhead_bytes
-from pyswarm.overlay.mesh.firewall.plan import Port
+from pyswarm.overlay.mesh.firewall.plan import RequiredPort
 
 MIN_FREE_BYTES = 200 * 1024 * 1024
 MIN_FREE_FILES = 1_000
@@ -29,7 +29,7 @@ _LOCAL_ROUTES_FIRST = "ip rule add priority 5000 lookup main suppress_prefixleng
 _ANYWHERE = ("0.0.0.0", "*", "[::]")  # noqa: S104 - as `ss` prints it
 
 
-class Problem(msgspec.Struct, frozen=True):
+class HostProblem(msgspec.Struct, frozen=True):
     """A problem and its remedy.
 
     ``broken``: something does not work until it is mended. Otherwise it may go wrong later.
@@ -42,26 +42,26 @@ class Problem(msgspec.Struct, frozen=True):
         return f"{'broken' if self.broken else 'warning'}: {self.text}"
 
 
-def diagnose(facts: Facts) -> list[Problem]:
+def diagnose(facts: DoctorFacts) -> list[HostProblem]:
     """Returns all problems, those that are ``broken`` first."""
     found = [problem for check in _CHECKS for problem in check(facts)]
     return sorted(found, key=lambda problem: not problem.broken)
 
 
-def _broken(text: str) -> Problem:
-    return Problem(True, text)
+def _broken(text: str) -> HostProblem:
+    return HostProblem(True, text)
 
 
-def _warning(text: str) -> Problem:
-    return Problem(False, text)
+def _warning(text: str) -> HostProblem:
+    return HostProblem(False, text)
 
 
-def _configuration(facts: Facts) -> Iterator[Problem]:
+def _configuration(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.config_error:
         yield _broken(f"{facts.config_error}; pyswarmd does not start with that")
 
 
-def _programs(facts: Facts) -> Iterator[Problem]:
+def _programs(facts: DoctorFacts) -> Iterator[HostProblem]:
     for program, package in facts.missing_programs:
         yield _broken(f"{program} is not installed: run 'apt-get install {package}'")
     if packages := facts.missing_volume_packages:
@@ -73,7 +73,7 @@ def _programs(facts: Facts) -> Iterator[Problem]:
         yield _broken(f"this kernel has no {feature}: use a distribution's own kernel, with all its modules")
 
 
-def _engine(facts: Facts) -> Iterator[Problem]:
+def _engine(facts: DoctorFacts) -> Iterator[HostProblem]:
     engine = facts.engine
     if engine.error:
         yield _broken(engine.error)
@@ -88,7 +88,7 @@ def _engine(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _daemon(facts: Facts) -> Iterator[Problem]:
+def _daemon(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.membership_error:
         yield _broken(facts.membership_error)
     if not facts.daemon_runs:
@@ -101,12 +101,12 @@ def _daemon(facts: Facts) -> Iterator[Problem]:
         yield _broken(facts.node_error)
 
 
-def _holder(facts: Facts, port: str) -> Listener | None:
+def _holder(facts: DoctorFacts, port: str) -> ListeningProcess | None:
     number, _, protocol = port.partition("/")
     return next((each for each in facts.listeners if (each.protocol, each.port) == (protocol, int(number))), None)
 
 
-def _ports(facts: Facts) -> Iterator[Problem]:
+def _ports(facts: DoctorFacts) -> Iterator[HostProblem]:
     for port, purpose in facts.taken_ports.items():
         holder = _holder(facts, port)
         if facts.engine.error and holder is not None and holder.program == "dockerd":
@@ -127,17 +127,17 @@ def _ports(facts: Facts) -> Iterator[Problem]:
             )
 
 
-def _wireguard_port(facts: Facts) -> str:
+def _wireguard_port(facts: DoctorFacts) -> str:
     return f"{facts.data_path_port + 1}/udp"
 
 
-def _runs_wireguard(facts: Facts) -> bool:
+def _runs_wireguard(facts: DoctorFacts) -> bool:
     """Whether the swarm encrypts or replicates something, as only then its hosts open WireGuard's port."""
     holder = _holder(facts, _wireguard_port(facts))
     return bool(facts.role) and holder is not None and (holder.program or "kernel") == facts.wireguard
 
 
-def _wireguard(facts: Facts) -> Iterator[Problem]:
+def _wireguard(facts: DoctorFacts) -> Iterator[HostProblem]:
     port = _wireguard_port(facts)
     if not _runs_wireguard(facts):
         if (holder := _holder(facts, port)) is not None:
@@ -156,7 +156,7 @@ def _wireguard(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _replication(facts: Facts) -> Iterator[Problem]:
+def _replication(facts: DoctorFacts) -> Iterator[HostProblem]:
     """Only in a swarm with synchronous volumes, as no other needs DRBD."""
     if not facts.replicates:
         return
@@ -178,7 +178,7 @@ def _replication(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _metrics(facts: Facts) -> Iterator[Problem]:
+def _metrics(facts: DoctorFacts) -> Iterator[HostProblem]:
     if not facts.metrics_addr:
         return
     port = endpoint_of(facts.metrics_addr)[1]
@@ -190,7 +190,7 @@ def _metrics(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _addresses(facts: Facts) -> Iterator[Problem]:
+def _addresses(facts: DoctorFacts) -> Iterator[HostProblem]:
     moved = facts.advertise_addr and facts.advertise_addr not in facts.own_addrs
     if facts.role == "manager" and moved and not facts.node_error:
         yield _broken(
@@ -208,7 +208,7 @@ def _addresses(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _shared_addresses(facts: Facts) -> Iterator[Problem]:
+def _shared_addresses(facts: DoctorFacts) -> Iterator[HostProblem]:
     for addr in facts.addrs_of_peers:
         yield _broken(f"this host has {addr}, the address of another node: remove it; 'ip addr' shows where it is")
     if facts.rival_mac:
@@ -218,12 +218,12 @@ def _shared_addresses(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _conntrack(facts: Facts) -> Iterator[Problem]:
+def _conntrack(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.conntrack.is_nearly_full:
-        yield Problem(facts.conntrack.is_full, f"{facts.conntrack}: {facts.conntrack.remedy}")
+        yield HostProblem(facts.conntrack.is_full, f"{facts.conntrack}: {facts.conntrack.remedy}")
 
 
-def _mtu(facts: Facts) -> Iterator[Problem]:
+def _mtu(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.overlay_mtu and facts.overlay_mtu < MIN_MTU:
         yield _broken(
             f"the interface between hosts leaves containers an MTU of only {facts.overlay_mtu}: raise its own, "
@@ -236,7 +236,7 @@ def _mtu(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _clock(facts: Facts) -> Iterator[Problem]:
+def _clock(facts: DoctorFacts) -> Iterator[HostProblem]:
     if not facts.clock_is_kept:
         yield _warning("nothing keeps this host's clock right: 'apt-get install systemd-timesyncd', or chrony")
     if facts.certificate_left_s <= 0:
@@ -246,7 +246,7 @@ def _clock(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _managers(facts: Facts) -> Iterator[Problem]:
+def _managers(facts: DoctorFacts) -> Iterator[HostProblem]:
     for manager in facts.managers:
         if manager.is_refused:
             yield _broken(
@@ -271,7 +271,7 @@ def _managers(facts: Facts) -> Iterator[Problem]:
             yield _narrow_path(manager.addr, manager.room_bytes, facts)
 
 
-def _data_path(facts: Facts) -> Iterator[Problem]:
+def _data_path(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.data_path_addr and not facts.overlay_mtu:
         yield _broken(
             f"no interface of this host has its data-path address, {facts.data_path_addr}, so containers cannot "
@@ -281,7 +281,7 @@ def _data_path(facts: Facts) -> Iterator[Problem]:
         yield _narrow_path(peer, room_bytes, facts)
 
 
-def _narrow_path(addr: str, room_bytes: int, facts: Facts) -> Problem:
+def _narrow_path(addr: str, room_bytes: int, facts: DoctorFacts) -> HostProblem:
     mtu = room_bytes - overhead_bytes(facts.data_path_addr or facts.advertise_addr)
     return _broken(
         f"packets of more than {room_bytes} bytes do not reach {addr}: set mtu = {mtu} in the configuration of "
@@ -289,20 +289,22 @@ def _narrow_path(addr: str, room_bytes: int, facts: Facts) -> Problem:
     )
 
 
-def _needed_ports(facts: Facts) -> Iterator[Port]:
+def _needed_ports(facts: DoctorFacts) -> Iterator[RequiredPort]:
     """A host in no swarm may become anything."""
     managers = tuple(addr for each in facts.managers if _is_ipv4(addr := each.addr.partition(":")[0]))
     if facts.role != "worker":
-        yield from (Port(number, "tcp", managers) for number in (facts.manager_port, facts.manager_port + 1))
-        yield from (Port(number, "tcp", managers) for number in (2379, 2380))
+        yield from (
+            RequiredPort(number, "tcp", managers) for number in (facts.manager_port, facts.manager_port + 1)
+        )
+        yield from (RequiredPort(number, "tcp", managers) for number in (2379, 2380))
     sources = () if facts.data_path_addr else managers
     # An encrypted swarm has VXLAN only inside the tunnel.
     if not _runs_wireguard(facts) or _holder(facts, f"{facts.data_path_port}/udp"):
-        yield Port(facts.data_path_port, "udp", sources)
+        yield RequiredPort(facts.data_path_port, "udp", sources)
     if _runs_wireguard(facts) or not facts.role:
-        yield Port(facts.data_path_port + 1, "udp", sources)
+        yield RequiredPort(facts.data_path_port + 1, "udp", sources)
     if facts.runs_proxy:
-        yield from (Port(number, "tcp") for number in PROXY_PORTS)
+        yield from (RequiredPort(number, "tcp") for number in PROXY_PORTS)
 
 
 def _is_ipv4(text: str) -> bool:
@@ -313,7 +315,7 @@ def _is_ipv4(text: str) -> bool:
     return True
 
 
-def _firewall(facts: Facts) -> Iterator[Problem]:
+def _firewall(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.firewall_error:
         yield _warning(f"the firewall was not checked: {facts.firewall_error}")
     if fails_at_boot(facts):
@@ -329,10 +331,10 @@ def _firewall(facts: Facts) -> Iterator[Problem]:
     for block in closed_ports(facts, list(_needed_ports(facts))):
         yield _warning(f"{block.text}: {block.remedy}")
     for block in blocked_containers(facts):
-        yield Problem(block.is_fault, f"{block.text}: {block.remedy}")
+        yield HostProblem(block.is_fault, f"{block.text}: {block.remedy}")
 
 
-def _names(facts: Facts) -> Iterator[Problem]:
+def _names(facts: DoctorFacts) -> Iterator[HostProblem]:
     if facts.failed_lookups and facts.diverting_device:
         yield _broken(
             f"{facts.failed_lookups[0]}: a route through {facts.diverting_device}, such as a VPN's default route, "
@@ -346,7 +348,7 @@ def _names(facts: Facts) -> Iterator[Problem]:
         )
 
 
-def _disks(facts: Facts) -> Iterator[Problem]:
+def _disks(facts: DoctorFacts) -> Iterator[HostProblem]:
     for disk in facts.disks:
         if disk.free_bytes < MIN_FREE_BYTES or disk.free_files < MIN_FREE_FILES:
             left = f"{disk.free_bytes // 1024**2} MB" if disk.free_bytes < MIN_FREE_BYTES else "no more files"

@@ -7,7 +7,7 @@ from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.overlay.mesh.firewall.rules import BaseChain
 
 
-class Listener(msgspec.Struct, frozen=True):
+class ListeningProcess(msgspec.Struct, frozen=True):
     """A process that listens on a port. ``program`` is empty when the kernel itself listens."""
 
     protocol: str
@@ -17,7 +17,7 @@ class Listener(msgspec.Struct, frozen=True):
     pid: int = 0
 
 
-class DiskSpace(msgspec.Struct, frozen=True):
+class FileSystemSpace(msgspec.Struct, frozen=True):
     """A file system, named by a folder that is on it."""
 
     path: str
@@ -51,7 +51,7 @@ class EngineFacts(msgspec.Struct, frozen=True, kw_only=True):
     settings: dict[str, list[str]] = {}
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
+class DoctorFacts(msgspec.Struct, frozen=True, kw_only=True):
     """All that is known of the host.
 
     ``role`` and the fields after it are of the membership on disk, and empty in no swarm. ``node_error`` is what
@@ -96,7 +96,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     certificate_left_s: float = 1e9
     #: Ports that pyswarm needs and others hold, such as ``2377/tcp``, and what it needs them for.
     taken_ports: dict[str, str] = {}
-    listeners: tuple[Listener, ...] = ()
+    listeners: tuple[ListeningProcess, ...] = ()
     metrics_addr: str = "0.0.0.0:9323"
     #: The process ids of pyswarm's own processes.
     own_pids: tuple[int, ...] = ()
@@ -123,5 +123,5 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     failed_lookups: tuple[str, ...] = ()
     #: The device, such as a VPN's, that gets the packets for this host's containers instead of their bridge.
     diverting_device: str = ""
-    disks: tuple[DiskSpace, ...] = ()
+    disks: tuple[FileSystemSpace, ...] = ()
     managers: tuple[ManagerFacts, ...] = ()

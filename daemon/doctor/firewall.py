@@ -3,11 +3,11 @@
 import re
 from collections.abc import Iterator, Sequence
 
-from pyswarm.daemon.doctor.facts import Facts
+from pyswarm.daemon.doctor.facts import DoctorFacts
 from pyswarm.overlay.mesh.firewall.plan import (
     UNREADABLE_FILTER,
-    Block,
-    Port,
+    BlockedTraffic,
+    RequiredPort,
     forward_blocks,
     local_blocks,
     port_blocks,
@@ -18,20 +18,20 @@ SAVED_RULESET = "/etc/nftables.conf"
 _KERNEL_WITH_LATE_DEVICES = (6, 16)
 
 
-def closed_ports(facts: Facts, ports: Sequence[Port]) -> Iterator[Block]:
+def closed_ports(facts: DoctorFacts, ports: Sequence[RequiredPort]) -> Iterator[BlockedTraffic]:
     """The ``ports`` that a firewall closes."""
     yield from port_blocks(facts.firewall_chains, ports, facts.interfaces)
     if facts.firewalld_ports is None:
         return
     if shut := [port for port in ports if not any(_covers(rule, port) for rule in facts.firewalld_ports)]:
         added = " ".join(f"--add-port={port}" for port in shut)
-        yield Block(
+        yield BlockedTraffic(
             f"firewalld does not let other hosts in on {', '.join(map(str, shut))}",
             f"run 'firewall-cmd --permanent {added}; firewall-cmd --reload'",
         )
 
 
-def _covers(rule: str, port: Port) -> bool:
+def _covers(rule: str, port: RequiredPort) -> bool:
     """Whether a rule of firewalld, such as ``2377-2380/tcp``, includes a port."""
     numbers, _, protocol = rule.partition("/")
     first, _, last = numbers.partition("-")
@@ -39,7 +39,7 @@ def _covers(rule: str, port: Port) -> bool:
     return is_numeric and protocol == port.protocol and int(first) <= port.number <= int(last or first)
 
 
-def blocked_containers(facts: Facts) -> Iterator[Block]:
+def blocked_containers(facts: DoctorFacts) -> Iterator[BlockedTraffic]:
     """Leaves out what the daemon and the engine will allow themselves, once they run."""
     if facts.is_filter_unreadable:
         yield UNREADABLE_FILTER
@@ -49,7 +49,7 @@ def blocked_containers(facts: Facts) -> Iterator[Block]:
         yield from forward_blocks(facts.firewall_chains, facts.interfaces)
 
 
-def fails_at_boot(facts: Facts) -> bool:
+def fails_at_boot(facts: DoctorFacts) -> bool:
     """Whether nft will refuse the saved ruleset for the devices of a routed network."""
     release = tuple(int(number) for number in re.findall(r"\d+", facts.kernel_release)[:2])
     return facts.saves_routed_table and release < _KERNEL_WITH_LATE_DEVICES

@@ -31,7 +31,7 @@ from pyswarm.daemon.addresses import (
     host_addresses,
     port_of,
 )
-from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts
+from pyswarm.daemon.doctor.facts import DoctorFacts, EngineFacts, FileSystemSpace
 from pyswarm.daemon.doctor.firewall import SAVED_RULESET
 from pyswarm.daemon.doctor.managers import check_manager, narrow_path_bytes
 from pyswarm.daemon.doctor.programs import (
@@ -45,7 +45,7 @@ from pyswarm.daemon.doctor.programs import (
 )
 from pyswarm.daemon.membership import preflight
 from pyswarm.daemon.membership.init_options import check_pools
-from pyswarm.daemon.options import Options, options_of
+from pyswarm.daemon.options import DaemonOptions, options_of
 from pyswarm.daemon.state import Folders, Membership, load_membership
 from pyswarm.overlay.api import (
     OverlayError,
@@ -71,7 +71,7 @@ _TIMEX_BYTES = 256
 _MAX_PROBED_PEERS = 5
 
 
-async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> Facts:
+async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> DoctorFacts:
     """Returns all facts.
 
     ``config`` is the configuration file that a daemon would use, empty for the usual one. ``managers`` are those
@@ -82,7 +82,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
     try:
         options = options_of(_arguments(daemon_pid) if daemon_pid else ["--config", config] if config else [])
     except InvalidArgument as exc:
-        options, config_error = Options(), str(exc)
+        options, config_error = DaemonOptions(), str(exc)
     folders = Folders(options.data_dir, run_dir)
     membership, membership_error = None, ""
     try:
@@ -103,7 +103,7 @@ async def facts_of_host(run_dir: str, config: str, managers: Sequence[str]) -> F
     peers = await _peer_addrs() if membership else []
     containers = await _running_tasks(options.engine) if info and membership and not engine.error else []
     firewalls = await asyncio.to_thread(read_firewalls, with_sets=True)
-    return Facts(
+    return DoctorFacts(
         hostname=socket.gethostname(),
         config_error=config_error,
         missing_programs=tuple(preflight.missing_programs(manager=membership is None or _manages(membership))),
@@ -168,7 +168,7 @@ def _saves_routed_table() -> bool:
     return False
 
 
-def _configured_port(options: Options) -> int:
+def _configured_port(options: DaemonOptions) -> int:
     """Returns the port at which this host would listen as a manager."""
     with suppress(InvalidArgument):
         return port_of(choose_manager_addrs(options.advertise_addr, options.listen_addr, host_addresses())[1])
@@ -265,7 +265,7 @@ def _diverting_device(containers: Sequence[ContainerInfo]) -> str:
     return "" if is_local_interface(device) else device
 
 
-def _address(options: Options, membership: Membership | None, managers: Sequence[str]) -> tuple[str, str]:
+def _address(options: DaemonOptions, membership: Membership | None, managers: Sequence[str]) -> tuple[str, str]:
     """Returns the address at which containers' traffic reaches this host, or would, and why there is none."""
     if membership is not None:
         return membership.effective_data_path_addr, ""
@@ -294,7 +294,7 @@ async def _narrow_peers(peers: Sequence[str], packet_bytes: int) -> dict[str, in
     return {peer: room_bytes for peer, room_bytes in zip(peers, found, strict=True) if room_bytes}
 
 
-async def _pool_error(options: Options) -> str:
+async def _pool_error(options: DaemonOptions) -> str:
     try:
         check_pools(options.default_addr_pool, options.default_addr_pool_mask_length, await routes_now())
     except PyswarmError as exc:
@@ -330,7 +330,7 @@ def clock_is_kept() -> bool:
     return bool(ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES)) != _TIME_ERROR)
 
 
-def _disks(paths: Sequence[str]) -> Iterator[DiskSpace]:
+def _disks(paths: Sequence[str]) -> Iterator[FileSystemSpace]:
     """Yields each file system once."""
     seen = set()
     for path in paths:
@@ -341,8 +341,8 @@ def _disks(paths: Sequence[str]) -> Iterator[DiskSpace]:
         seen.add(device)
         found = os.statvfs(existing)
         # Some file systems do not count their files.
-        files = found.f_favail if found.f_files else DiskSpace("", 0, 0).free_files
-        yield DiskSpace(
+        files = found.f_favail if found.f_files else FileSystemSpace("", 0, 0).free_files
+        yield FileSystemSpace(
             path, found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize, files, found.f_files
         )
 

@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Iterator
 
 from pyswarm.common.system.programs import find_program
-from pyswarm.daemon.doctor.facts import Listener
+from pyswarm.daemon.doctor.facts import ListeningProcess
 from pyswarm.overlay.linux.wireguard import kernel_has_wireguard
 
 LIMIT_S = 10.0
@@ -74,7 +74,7 @@ def wireguard() -> str:
     return "wireguard-go" if find_program("wireguard-go") else ""
 
 
-def listeners_in(text: str) -> tuple[Listener, ...]:
+def listeners_in(text: str) -> tuple[ListeningProcess, ...]:
     """Reads the output of ``ss -H -lntup``."""
     found = []
     for line in text.splitlines():
@@ -86,7 +86,7 @@ def listeners_in(text: str) -> tuple[Listener, ...]:
             continue
         process = _PROCESS.search(fields[6]) if len(fields) > 6 else None
         program, pid = (process[1], int(process[2])) if process else ("", 0)
-        found.append(Listener(fields[0], addr.partition("%")[0], int(port), program, pid))
+        found.append(ListeningProcess(fields[0], addr.partition("%")[0], int(port), program, pid))
     return tuple(found)
 
 

@@ -27,7 +27,7 @@ _RECOVERY_HINT = (
 )
 
 
-class Reachability(NamedTuple):
+class ReachedManagers(NamedTuple):
     """How many other managers are reached, and how many managers there are with this one."""
 
     others: int
@@ -42,7 +42,7 @@ class Reachability(NamedTuple):
         )
 
 
-def leave_refusal(reach: Reachability | None) -> str:
+def leave_refusal(reach: ReachedManagers | None) -> str:
     """Returns in Docker's words why a manager does not leave without ``--force``."""
     if reach is not None and reach.managers == 1:
         return _PARTICIPATES + _LAST
@@ -51,7 +51,7 @@ def leave_refusal(reach: Reachability | None) -> str:
     return f"{_PARTICIPATES}{loss}{_RECOVERY_HINT} Use `--force` to suppress this message."
 
 
-def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool) -> str:
+def leave_warning(node_id: str, reach: ReachedManagers | None, *, counted_out: bool) -> str:
     """Returns what a manager that left with ``--force`` means for the others; empty when they are well."""
     if reach is not None:
         # A manager that could not be removed still counts in the majority that the others need.
@@ -67,7 +67,7 @@ def leave_warning(node_id: str, reach: Reachability | None, *, counted_out: bool
     return text if reach is not None else f"{text} Whether they are a quorum without it could not be found out."
 
 
-async def managers_reached(identity: TLSIdentity, membership: Membership) -> Reachability | None:
+async def managers_reached(identity: TLSIdentity, membership: Membership) -> ReachedManagers | None:
     """Returns how many managers are reached, as the leader says, or None when no manager answers.
 
     Any manager may pass the question on, as this node's own may be the one that fails. While nobody leads, the
@@ -87,7 +87,9 @@ def _endpoints(membership: Membership) -> list[tuple[str, str]]:
     return [(membership.manager_addr, membership.node_id), *((addr, "manager") for addr in others)]
 
 
-async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool) -> Reachability | None:
+async def _reach(
+    identity: TLSIdentity, node_id: str, addr: str, expect: str, stale: bool
+) -> ReachedManagers | None:
     request = control_pb2.ListRequest(kind="node", stale=stale)
     nodes: list[Node] = []
     try:
@@ -101,7 +103,7 @@ async def _reach(identity: TLSIdentity, node_id: str, addr: str, expect: str, st
     except grpc.aio.AioRpcError:
         return None
     others = [node.manager_status for node in nodes if node.manager_status is not None and node.id != node_id]
-    return Reachability(sum(status.reachability == "reachable" for status in others), len(others) + 1)
+    return ReachedManagers(sum(status.reachability == "reachable" for status in others), len(others) + 1)
 
 
 async def leave_raft(identity: TLSIdentity, membership: Membership) -> bool:

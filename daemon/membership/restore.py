@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from pyswarm.agent.engine import ContainerInfo, DockerEngine
-from pyswarm.common.backups.swarm_file import Backup
+from pyswarm.common.backups.swarm_file import SwarmBackupFile
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NewerRelease
 from pyswarm.common.ids import new_id
 from pyswarm.common.nodes.control import InitOptions
@@ -113,7 +113,7 @@ class SwarmRestore:
         with put_aside(self._folders.manager):
             return await self.from_backup(backup, options)
 
-    async def from_backup(self, backup: Backup, options: InitOptions) -> str:
+    async def from_backup(self, backup: SwarmBackupFile, options: InitOptions) -> str:
         """Starts a swarm from a backup. Returns the node's id."""
         check_root()
         view, cluster = await asyncio.to_thread(state_of, backup, self._clock)
@@ -153,7 +153,7 @@ class SwarmRestore:
         return membership.node_id
 
 
-def state_of(backup: Backup, clock: Clock) -> tuple[View, Cluster]:
+def state_of(backup: SwarmBackupFile, clock: Clock) -> tuple[View, Cluster]:
     """Returns the swarm's state. Raises InvalidArgument for one that this release cannot read."""
     store = Store(clock)
     try:
@@ -256,7 +256,7 @@ async def restored_node(
 
 
 def write_manager(
-    folders: Folders, backup: Backup, membership: Membership, order: RescueOrder, keys: Keyring
+    folders: Folders, backup: SwarmBackupFile, membership: Membership, order: RescueOrder, keys: Keyring
 ) -> None:
     """Writes the data of a manager that has run before and is ordered to be the only one, encrypted with ``keys``.
 

@@ -5,16 +5,16 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from pyswarm.common.types.operation import Operation, OperationStatus, Progress
+from pyswarm.common.types.operation import Operation, OperationProgress, OperationStatus
 from pyswarm.common.volumes.names import on_host
 from pyswarm.gateway.backend import BACKEND, Route, flag, json_response
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-def operation_json(op: Operation, progress: Progress | None = None) -> dict[str, Any]:
+def operation_json(op: Operation, progress: OperationProgress | None = None) -> dict[str, Any]:
     """An operation as the API shows it."""
-    progress = progress or Progress()
+    progress = progress or OperationProgress()
     return {
         "ID": op.id,
         "CreatedAt": msgspec.to_builtins(op.created_at),

@@ -9,7 +9,7 @@ from aiohttp import web
 from pyswarm.common.compatibility.formats import encode_spec
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError
 from pyswarm.common.types import NetworkSpec, ServiceSpec
-from pyswarm.common.types.hosts import Host, HostsQuery
+from pyswarm.common.types.hosts import HostAnswer, HostsQuery
 from pyswarm.gateway.backend import BACKEND, Backend, Route, json_response
 from pyswarm.gateway.docker_json.fields import convert, decode_json
 from pyswarm.gateway.docker_json.specs import config_spec, needs_present, network_spec, secret_spec, service_spec
@@ -101,7 +101,7 @@ async def hosts(request: web.Request) -> web.Response:
     query = convert(decode_json(await request.read()), HostsQuery, "the query")
     control = await request.app[BACKEND].control()
     reply = await control.call(calls.FIND_HOSTS, pb.FindHostsRequest(query=msgspec.msgpack.encode(query)))
-    found = (msgspec.msgpack.decode(host, type=Host) for host in reply.objects)
+    found = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     return json_response([msgspec.to_builtins(host) for host in found])
 
 

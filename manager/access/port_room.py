@@ -37,18 +37,18 @@ else:  # generic only in the type stubs
     _Interceptor = grpc.aio.ServerInterceptor
 
 
-class Peer(NamedTuple):
+class RemoteEnd(NamedTuple):
     """The other end of a connection."""
 
     addr: str
     port: int
 
 
-class Connection(NamedTuple):
+class AcceptedConnection(NamedTuple):
     """An accepted connection, whose file descriptor belongs to gRPC."""
 
     descriptor: int
-    peer: Peer
+    peer: RemoteEnd
     silent_ms: int
 
 
@@ -98,7 +98,7 @@ class PortRoom(_Interceptor):
         await run_in_own_thread(partial(_shut_down, surplus), "port-room")
 
 
-def connections_to_close(connections: Iterable[Connection], keep: int) -> list[Connection]:
+def connections_to_close(connections: Iterable[AcceptedConnection], keep: int) -> list[AcceptedConnection]:
     """Returns all but ``keep`` of the connections. Each address keeps the most recently active of its connections
     before any address keeps a second."""
     counts: Counter[str] = Counter()
@@ -110,18 +110,18 @@ def connections_to_close(connections: Iterable[Connection], keep: int) -> list[C
     return [connection for _, connection in ranked[keep:]]
 
 
-def _peer_of(caller: str) -> Peer:
+def _peer_of(caller: str) -> RemoteEnd:
     """Reads gRPC's name of a peer, such as ``ipv4:192.0.2.1:4000`` or ``ipv6:%5B::1%5D:4000``."""
     addr, _, port = unquote(caller).partition(":")[2].rpartition(":")
     return _peer(addr.strip("[]"), int(port) if port.isdecimal() else 0)
 
 
-def _peer(addr: str, port: int) -> Peer:
+def _peer(addr: str, port: int) -> RemoteEnd:
     """gRPC serves IPv4 on sockets of IPv6, whose peers have mapped addresses."""
-    return Peer(addr.removeprefix("::ffff:").partition("%")[0], port)
+    return RemoteEnd(addr.removeprefix("::ffff:").partition("%")[0], port)
 
 
-def _connections_on(port: int) -> list[Connection]:
+def _connections_on(port: int) -> list[AcceptedConnection]:
     """Returns the TCP connections that this process has accepted on the port."""
     connections = []
     for descriptor in map(int, os.listdir(_OWN_FILES)):
@@ -132,13 +132,13 @@ def _connections_on(port: int) -> list[Connection]:
                     (silent_ms,) = _SILENT_MS.unpack(
                         sock.getsockopt(socket.SOL_TCP, socket.TCP_INFO, _SILENT_MS.size)
                     )
-                    connections.append(Connection(descriptor, _peer(*sock.getpeername()[:2]), silent_ms))
+                    connections.append(AcceptedConnection(descriptor, _peer(*sock.getpeername()[:2]), silent_ms))
             finally:
                 sock.detach()
     return connections
 
 
-def _shut_down(connections: Iterable[Connection]) -> None:
+def _shut_down(connections: Iterable[AcceptedConnection]) -> None:
     """Ends the connections. gRPC then closes their file descriptors."""
     for connection in connections:
         # gRPC may have closed the descriptor, and its number may be in use again. A copy cannot change.

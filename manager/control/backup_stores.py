@@ -20,7 +20,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.access.users.actions import present_cluster
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.resources.fileversions.present import find_file
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
@@ -53,19 +53,19 @@ class BackupStoreControl:
         self._statuses = statuses
 
     @handles(calls.LIST_BACKUP_STORES)
-    async def list(self, _request: pb.Empty, _context: Context) -> pb.ListReply:
+    async def list(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:
         """The stores, the default one first."""
         await self._raft.read_barrier()
         return list_reply(self._statuses())
 
     @handles(calls.READ_RECOVERY_KEY)
-    async def recovery_key(self, _request: pb.Empty, _context: Context) -> pb.RecoveryKey:
+    async def recovery_key(self, _request: pb.Empty, _context: HandlerContext) -> pb.RecoveryKey:
         """The key that opens every backup of this swarm."""
         await self._raft.read_barrier()
         return pb.RecoveryKey(key=await ensure_recovery_key(self._store))
 
     @handles(calls.ADD_BACKUP_STORE)
-    async def add(self, request: pb.AddBackupStoreRequest, _context: Context) -> pb.RecoveryKey:
+    async def add(self, request: pb.AddBackupStoreRequest, _context: HandlerContext) -> pb.RecoveryKey:
         """Tests a store and adds it, or gives an existing one another key or URL. Returns the recovery key."""
         name, url = request.name, request.url
         if not _NAME.fullmatch(name):
@@ -114,7 +114,7 @@ class BackupStoreControl:
             raise (FailedPrecondition(str(exc)) if exc.retryable else exc) from None
 
     @handles(calls.REMOVE_BACKUP_STORE)
-    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
         """Makes the swarm forget a store. Nothing in the bucket is deleted."""
         name = request.ref
 

@@ -12,7 +12,7 @@ from pyswarm.common.types import Cluster, ClusterSpec, JoinTokens, Network, Netw
 from pyswarm.manager.ca.changes import CAChanges
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import cluster_of, require_version
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
@@ -36,7 +36,7 @@ class ClusterControl:
         self._ca = ca
 
     @handles(calls.UPDATE_CLUSTER)
-    async def update(self, request: pb.UpdateClusterRequest, _context: Context) -> pb.ObjectReply:
+    async def update(self, request: pb.UpdateClusterRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes settings and, if asked, makes new join tokens and a new unlock key, which replace the old ones
         at once, or begins to replace the root certificate."""
         spec = decoded(request.spec, ClusterSpec) if request.spec else None

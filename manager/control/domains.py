@@ -8,12 +8,12 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Service, Task, timestamp
 from pyswarm.common.types.domain_certificate import DomainCertificate
-from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, Listener
+from pyswarm.common.types.domain_status import DomainProblem, DomainStatus, ListeningPort
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
@@ -47,7 +47,7 @@ class DomainControl:
         self._queries = queries
 
     @handles(calls.LIST_DOMAINS, local=lambda request: request.stale)
-    async def statuses(self, request: pb.ListDomainsRequest, _context: Context) -> pb.ListReply:
+    async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:
         """All domains, by name and path, as this manager's store has them. Only the leader
         knows of failing requests."""
         await wait_until_readable(self._store, self._raft, request.stale)
@@ -75,7 +75,7 @@ class DomainControl:
         statuses = DomainStatuses(view, timestamp(self._clock.now()), {service.id: availability})
         return tuple(statuses.of(service, problems))
 
-    async def _ask_listeners(self, task: Task) -> list[Listener] | None:
+    async def _ask_listeners(self, task: Task) -> list[ListeningPort] | None:
         """Returns None without an answer, as the rest of the explanation is still of use."""
         if task.status.container_status is None:
             return None
@@ -88,7 +88,7 @@ class DomainControl:
             return None
 
     @handles(calls.GET_DOMAIN_CA)
-    async def root_certificate(self, _request: pb.Empty, _context: Context) -> pb.DomainCA:
+    async def root_certificate(self, _request: pb.Empty, _context: HandlerContext) -> pb.DomainCA:
         """The root of the swarm's CA for domains, in PEM. It is created if need be, so that clients can trust it
         before the first domain; but a viewer changes nothing."""
         await self._raft.read_barrier()
@@ -102,7 +102,7 @@ class DomainControl:
         return pb.DomainCA(certificate=await self._store.update(build, reason="create the CA for domains"))
 
     @handles(calls.RENEW_DOMAIN)
-    async def renew(self, request: pb.RenewDomainRequest, _context: Context) -> pb.WarningsReply:
+    async def renew(self, request: pb.RenewDomainRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Has a name's certificate replaced without waiting for its renewal time or a backoff. Returns
         warnings."""
         name = parse_name(request.name.removeprefix("https://").partition("/")[0])
@@ -130,7 +130,7 @@ class DomainControl:
         )
 
     @handles(calls.RELEASE_DOMAIN)
-    async def release(self, request: pb.ReleaseDomainRequest, _context: Context) -> pb.Empty:
+    async def release(self, request: pb.ReleaseDomainRequest, _context: HandlerContext) -> pb.Empty:
         """Opens a closed path."""
         domain, _ = parse_domain(request.name.removeprefix("https://"))
         await self._store.update(

@@ -14,7 +14,7 @@ from pyswarm.common.types import EndpointSpec, ExecSignal, Task
 from pyswarm.manager.access.users import check_exec, require_caller, view_for
 from pyswarm.manager.consensus.leading.forward import LeaderCalls
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import cluster_of
 from pyswarm.manager.control.task_names import find_task
 from pyswarm.manager.control.validate.specs import check_policy
@@ -40,7 +40,7 @@ class EngineReach:
         self._linking: dict[str, asyncio.Future[Any]] = {}
 
     @handles(calls.REACH_ENGINE, local=lambda request: not request.manager_id)
-    async def reach(self, request: pb.ReachEngineRequest, context: Context) -> pb.ReachEngineReply:
+    async def reach(self, request: pb.ReachEngineRequest, context: HandlerContext) -> pb.ReachEngineReply:
         """Connects a manager, at first this one, with a node's engine. The leader has the node listen to it."""
         if request.manager_id:
             await self._link(request.node_id, request.manager_id)
@@ -83,7 +83,7 @@ class EngineReach:
             raise Unavailable(f"node {name} cannot be reached: {exc}") from exc
 
     @handles(calls.CREATE_EXEC)
-    async def authorise_exec(self, request: pb.CreateExecRequest, _context: Context) -> pb.Empty:
+    async def authorise_exec(self, request: pb.CreateExecRequest, _context: HandlerContext) -> pb.Empty:
         """Raises NotFound for a task that the caller does not see, and PermissionDenied for one with rights that
         they could not grant."""
         view = self._store.view
@@ -100,7 +100,7 @@ class EngineReach:
         return pb.Empty()
 
     @handles(calls.SIGNAL_EXEC)
-    async def signal(self, request: pb.SignalExecRequest, _context: Context) -> pb.Empty:
+    async def signal(self, request: pb.SignalExecRequest, _context: HandlerContext) -> pb.Empty:
         """Sends a signal to a process in a container. Raises the node's error, or Unavailable."""
         query = ExecSignal(exec_id=request.exec_id, signal=request.signal)
         await self._queries.ask(self._store.view.nodes.find(request.node_id).id, SIGNAL_EXEC, query)

@@ -10,7 +10,7 @@ from pyswarm.proto.control.calls import Call, Reply, Request
 COMMIT_RESERVE_S = 1.0
 
 
-class Context(NamedTuple):
+class HandlerContext(NamedTuple):
     """What a handler knows about a call besides its request."""
 
     #: How long the caller waits.
@@ -22,7 +22,7 @@ class Context(NamedTuple):
     grpc: Any
 
 
-_Method = Callable[[Any, Request, Context], Awaitable[Reply]]
+_Method = Callable[[Any, Request, HandlerContext], Awaitable[Reply]]
 
 
 @dataclass(frozen=True)

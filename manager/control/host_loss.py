@@ -4,7 +4,7 @@ from pyswarm.common.errors import NotFound
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.backups.catalog import StoresRead
@@ -23,7 +23,7 @@ class HostLossControl:
         self._stores_read = stores_read
 
     @handles(calls.PLAN_HOST_LOSS)
-    async def plan(self, request: pb.HostLossRequest, _context: Context) -> pb.ListReply:
+    async def plan(self, request: pb.HostLossRequest, _context: HandlerContext) -> pb.ListReply:
         """Returns the plans, with what the caller may see of each."""
         await self._raft.read_barrier()
         view = callers_view(self._store.view)

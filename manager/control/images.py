@@ -23,7 +23,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.filters import decode_filters
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, list_reply
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.manager.nodes.queries.broker import InvalidReply
@@ -55,7 +55,7 @@ class ImageControl:
         self._upkeep = ImageUpkeep(store, queries)
 
     @handles(calls.LIST_IMAGES)
-    async def listed(self, request: pb.ImagesRequest, _context: Context) -> pb.ListReply:
+    async def listed(self, request: pb.ImagesRequest, _context: HandlerContext) -> pb.ListReply:
         """The images that pass Docker's filters, and a warning for each node that did not answer."""
         wanted = decode_filters(request.filters)
         _check_names(wanted, _LISTED)
@@ -71,7 +71,7 @@ class ImageControl:
         return list_reply(found, left_out(nodes, answers))
 
     @handles(calls.PRUNE_IMAGES)
-    async def prune(self, request: pb.ImagesRequest, _context: Context) -> pb.ListReply:
+    async def prune(self, request: pb.ImagesRequest, _context: HandlerContext) -> pb.ListReply:
         """Removes images that no container uses; those without a name, unless the filter ``dangling`` says
         otherwise. Images of services that no registry may have stay, as they might be the last ones."""
         wanted = decode_filters(request.filters)
@@ -94,7 +94,7 @@ class ImageControl:
         return nodes, answers
 
     @handles(calls.PUSH_IMAGE)
-    async def push(self, request: pb.PushImageRequest, context: Context) -> pb.PushImageReply:
+    async def push(self, request: pb.PushImageRequest, context: HandlerContext) -> pb.PushImageReply:
         """Has nodes get an image. That of the manager at which it was typed counts first. Raises NotFound if
         nobody has it."""
         name = request.name
@@ -114,24 +114,24 @@ class ImageControl:
         )
 
     @handles(calls.FOLLOW_IMAGE)
-    async def follow(self, request: pb.PushImageRequest, _context: Context) -> pb.PushImageReply:
+    async def follow(self, request: pb.PushImageRequest, _context: HandlerContext) -> pb.PushImageReply:
         """Says how far nodes are that were told to get an image."""
         push = ImagePush(key=request.key, push_id=request.push_id)
         return _pushed(await self._progress(push, request.name, request.node))
 
     @handles(calls.COPY_IMAGES)
-    async def copy(self, request: pb.CopyImagesRequest, _context: Context) -> pb.ListReply:
+    async def copy(self, request: pb.CopyImagesRequest, _context: HandlerContext) -> pb.ListReply:
         """Orders the copies of images that these services lack, and says how far they are."""
         await self._raft.read_barrier()
         return list_reply(await self._upkeep.copy_for(set(request.services)))
 
     @handles(calls.FIND_IMAGE)
-    async def find(self, request: pb.FindImageRequest, _context: Context) -> pb.ListReply:
+    async def find(self, request: pb.FindImageRequest, _context: HandlerContext) -> pb.ListReply:
         """Says which nodes have an image."""
         return list_reply(await self._copies.find(request.name, request.key))
 
     @handles(calls.GIVE_IMAGE)
-    async def give(self, request: pb.GiveImageRequest, _context: Context) -> pb.Empty:
+    async def give(self, request: pb.GiveImageRequest, _context: HandlerContext) -> pb.Empty:
         """Has a node send an image to a manager."""
         asked = (request.node_id, request.manager_id, request.order_id)
         await self._copies.give(*asked, request.name, request.key)

@@ -17,7 +17,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.proto.control import calls
@@ -40,7 +40,7 @@ class NetworkCheckControl:
         self._queries = queries
 
     @handles(calls.CHECK_NETWORKS)
-    async def check(self, request: pb.CheckNetworksRequest, _context: Context) -> pb.ObjectReply:
+    async def check(self, request: pb.CheckNetworksRequest, _context: HandlerContext) -> pb.ObjectReply:
         """The findings of every host about these networks, or about all. Hosts that do not answer have an error.
         Raises NotFound for a network that does not exist."""
         await self._raft.read_barrier()

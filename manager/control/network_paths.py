@@ -17,7 +17,7 @@ from pyswarm.common.types.paths import (
 )
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
 from pyswarm.proto.control import calls
@@ -41,7 +41,7 @@ class NetworkPaths:
         self._expires_s = -math.inf
 
     @handles(calls.GET_NETWORK_PATHS)
-    async def get(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+    async def get(self, _request: pb.Empty, _context: HandlerContext) -> pb.ObjectReply:
         """The paths between all hosts."""
         await self._raft.read_barrier()
         async with self._lock:

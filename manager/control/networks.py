@@ -10,7 +10,7 @@ from pyswarm.common.types import Network, NetworkSpec, NodeState, Task, TaskStat
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, Context, handles
+from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.services import REMOVED_TIMEOUT_S
@@ -50,7 +50,7 @@ class NetworkControl:
         self._clock = clock
 
     @handles(calls.CREATE_NETWORK)
-    async def create(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+    async def create(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Stores a new network, with its subnet and VNI."""
         spec = decoded(request.spec, NetworkSpec)
         await run_check(specs.check_network, spec)
@@ -60,7 +60,7 @@ class NetworkControl:
         return object_reply(self._store.view.networks.get(network_id) or built)
 
     @handles(calls.REMOVE_NETWORK)
-    async def remove(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+    async def remove(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
         """Removes a network that no service uses. Waits for tasks that are stopping and still have addresses in
         it, as scripts remove a service and its network one right after the other."""
         deadline_s = self._clock.monotonic() + min(STOPPING_TIMEOUT_S, context.timeout_s - COMMIT_RESERVE_S)

@@ -5,7 +5,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.operation import Operation
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.host_loss import find_node_id
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
@@ -45,7 +45,7 @@ class NodeFailoverControl:
         self._stores_read = stores_read
 
     @handles(calls.FAILOVER_NODE)
-    async def fail_over(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
+    async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the failover, or returns the one in progress. With the ``token`` of a plan, only if that is still
         what it does."""
         await self._raft.read_barrier()

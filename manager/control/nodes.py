@@ -25,7 +25,7 @@ from pyswarm.common.types.volume import RemovedNode
 from pyswarm.manager.ca.returning import READMISSION
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate import specs
@@ -34,7 +34,7 @@ from pyswarm.manager.resources.volume_records import forget_node
 from pyswarm.manager.resources.volume_records.losses import last_copies_on, remedies_of_node, slots_of_node
 from pyswarm.manager.resources.volume_records.stranded import down_since
 from pyswarm.manager.volume_data.backups import records, redundancy
-from pyswarm.manager.volume_data.recovery.host_loss import Facts, LossPlanner
+from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
 from pyswarm.manager.volume_data.recovery.loss_wording import advice_for
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -45,7 +45,7 @@ REMOVALS_KEPT = 1000
 _MANAGER_PORT = 2377
 
 
-class Managers(Protocol):
+class RaftMembers(Protocol):
     """Raft's members, as ``manager.cluster.membership.group.ManagerGroup`` knows them."""
 
     def is_reachable(self, node_id: str) -> bool:
@@ -65,7 +65,7 @@ class Managers(Protocol):
         ...
 
 
-class NodeControl:
+class NodeHandlers:
     """Runs on the leader only, except for ``shown``; the other methods may raise NotLeader."""
 
     def __init__(
@@ -73,8 +73,8 @@ class NodeControl:
         store: Store,
         raft: RaftLeadership,
         clock: Clock,
-        managers: Managers | None = None,
-        facts: Callable[[], Facts] = Facts,
+        managers: RaftMembers | None = None,
+        facts: Callable[[], HostLossFacts] = HostLossFacts,
     ) -> None:
         self._facts = facts
         self._store = store
@@ -100,7 +100,7 @@ class NodeControl:
         return replace(node, manager_status=status)
 
     @handles(calls.UPDATE_NODE)
-    async def update(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+    async def update(self, request: pb.UpdateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Sets a node's availability, labels and role. A node that is demoted is removed from Raft's members.
 
         A second call with the same arguments changes nothing, so that a call whose leader was lost can be sent to
@@ -166,7 +166,7 @@ class NodeControl:
         return node.id
 
     @handles(calls.REMOVE_NODE)
-    async def _remove_node(self, request: pb.RemoveRequest, _context: Context) -> pb.WarningsReply:
+    async def _remove_node(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Removes a node."""
         return pb.WarningsReply(warnings=await self.remove(request.ref, force=request.force))
 
@@ -238,7 +238,7 @@ class NodeControl:
         return f". {advice.sentence}" if advice is not None and advice.commands else ""
 
     @handles(calls.READMIT_NODE)
-    async def readmit(self, request: pb.ReadmitRequest, _context: Context) -> pb.ObjectReply:
+    async def readmit(self, request: pb.ReadmitRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Lets a node that is away back in for a while, although its certificate is no longer accepted."""
 
         def build(tx: Transaction) -> Node:

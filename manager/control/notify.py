@@ -20,12 +20,12 @@ from pyswarm.common.types.notify import (
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.notify.delivery import deliver, order_for
 from pyswarm.manager.monitoring.notify.loop import change, stored_in
-from pyswarm.manager.monitoring.notify.protocol import Order
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -42,7 +42,7 @@ class NotifyControl:
         self._node_id = node_id
 
     @handles(calls.LIST_NOTIFIERS, local=lambda request: request.stale)
-    async def list(self, request: pb.ListNotifiersRequest, _context: Context) -> pb.ObjectReply:
+    async def list(self, request: pb.ListNotifiersRequest, _context: HandlerContext) -> pb.ObjectReply:
         """The targets with only the schemes of their URLs, and the end of a silence that lasts."""
         await wait_until_readable(self._store, self._raft, request.stale)
         stored = stored_in(self._store.view)
@@ -51,12 +51,12 @@ class NotifyControl:
         return object_reply(replace(shown, silent_until=stored.silent_until) if is_silent else shown)
 
     @handles(calls.ADD_NOTIFIER)
-    async def add(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+    async def add(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
         """Adds a target, or gives one another URL. Nothing is sent to check it."""
         new = NotifyTarget(name=check_name(request.name), url=request.url)
         check_url(new.name, new.url)
         await self._store.require_readers(features.NOTIFICATIONS)
-        if error := (await deliver(Order("check", new.url))).error:
+        if error := (await deliver(DeliveryOrder("check", new.url))).error:
             raise InvalidArgument(f"cannot add {new.name}: {error}")
 
         def added(stored: Notifications) -> Notifications:
@@ -69,7 +69,7 @@ class NotifyControl:
         return pb.Empty()
 
     @handles(calls.REMOVE_NOTIFIER)
-    async def remove(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
         """Removes a target with its queue. After the last one, the next is told of all problems again."""
 
         def removed(stored: Notifications) -> Notifications:
@@ -82,7 +82,7 @@ class NotifyControl:
         return pb.Empty()
 
     @handles(calls.TEST_NOTIFIER)
-    async def test(self, request: pb.NotifierRequest, _context: Context) -> pb.Empty:
+    async def test(self, request: pb.NotifierRequest, _context: HandlerContext) -> pb.Empty:
         """Sends a test message, or calls the heartbeat URL. Raises FailedPrecondition if that fails."""
         await self._raft.read_barrier()
         target, now = _find(stored_in(self._store.view), request.name), timestamp(self._clock.now())
@@ -95,7 +95,7 @@ class NotifyControl:
         return pb.Empty()
 
     @handles(calls.SILENCE_NOTIFIERS)
-    async def silence(self, request: pb.SilenceRequest, _context: Context) -> pb.Empty:
+    async def silence(self, request: pb.SilenceRequest, _context: HandlerContext) -> pb.Empty:
         """Holds back all problems, or those of a node's reboot, for some time from now."""
         if request.duration_s > MAX_SILENCE_S:
             raise InvalidArgument("a silence lasts at most 24h")

@@ -8,12 +8,12 @@ from pyswarm.common.errors import InvalidArgument, PermissionDenied
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Volume, timestamp
-from pyswarm.common.types.operation import Operation, OperationState, OperationStatus, Progress
+from pyswarm.common.types.operation import Operation, OperationProgress, OperationState, OperationStatus
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_own_group
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
@@ -35,7 +35,7 @@ class OperationControl:
         raft: RaftLeadership,
         clock: Clock,
         volumes: VolumeControl,
-        progress: Callable[[str], Progress],
+        progress: Callable[[str], OperationProgress],
     ) -> None:
         self._store = store
         self._raft = raft
@@ -44,7 +44,7 @@ class OperationControl:
         self._progress = progress
 
     @handles(calls.LIST_OPERATIONS, local=lambda request: request.stale)
-    async def find(self, request: pb.OperationRequest, _context: Context) -> pb.ListReply:
+    async def find(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ListReply:
         """The operation that ``ref`` names or, without one, all that the caller sees, the newest first."""
         await wait_until_readable(self._store, self._raft, request.stale)
         view = callers_view(self._store.view)
@@ -61,7 +61,7 @@ class OperationControl:
         return OperationStatus(operation=replace(op, step=step, data=b""), progress=self._progress(shown.id))
 
     @handles(calls.CANCEL_OPERATION)
-    async def cancel(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:
+    async def cancel(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Cancels an operation, and those of its parts for which that is not too late."""
 
         def build(tx: Transaction) -> Operation:
@@ -79,7 +79,7 @@ class OperationControl:
         return object_reply(await self._store.update(build, reason="cancel operation"))
 
     @handles(calls.MOVE_VOLUME)
-    async def move(self, request: pb.MoveVolumeRequest, _context: Context) -> pb.ObjectReply:
+    async def move(self, request: pb.MoveVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Begins to move a volume, and those that belong with it, to another node."""
         if not request.target:
             raise InvalidArgument("the node to move the volume to is missing")
@@ -92,20 +92,20 @@ class OperationControl:
         )
 
     @handles(calls.DRAIN_NODE)
-    async def drain(self, request: pb.OperationRequest, _context: Context) -> pb.ObjectReply:
+    async def drain(self, request: pb.OperationRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Begins to move the volumes of a node's slots and its backups away, and then to drain it."""
         return object_reply(
             await self._store.update(lambda tx: drain.begin(tx, tx.view.nodes.find(request.ref)), reason="drain")
         )
 
     @handles(calls.PLAN_FAILOVER)
-    async def plan_failover(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
+    async def plan_failover(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
         """What a failover of ``NAME`` or ``HOST/NAME`` would do."""
         volume = await self._resolve_with_group(request.ref)
         return object_reply(failover.plan(self._store.view, volume, timestamp(self._clock.now())))
 
     @handles(calls.FAILOVER_VOLUME)
-    async def fail_over(self, request: pb.FailoverRequest, _context: Context) -> pb.ObjectReply:
+    async def fail_over(self, request: pb.FailoverRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the failover. With the ``token`` of a plan, only if that is still what it does."""
         volume = await self._resolve_with_group(request.ref)
         return object_reply(

@@ -18,8 +18,8 @@ from pyswarm.manager.consensus.state import Store, Stored, View
 from pyswarm.manager.consensus.state.statuses import status_of
 from pyswarm.manager.control import filters
 from pyswarm.manager.control.filters import decode_filters
-from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.control.nodes import NodeControl, cluster_of
+from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.nodes import NodeHandlers, cluster_of
 from pyswarm.manager.control.registries import RegistryControl
 from pyswarm.manager.control.replies import encoded, list_reply, object_reply, page
 from pyswarm.manager.control.task_names import find_task
@@ -48,7 +48,7 @@ class Reads:
         self,
         store: Store,
         raft: RaftLeadership,
-        nodes: NodeControl,
+        nodes: NodeHandlers,
         trail: AuditTrail,
         users: UserActions,
         registries: RegistryControl,
@@ -64,7 +64,7 @@ class Reads:
         }
 
     @handles(calls.GET, local=lambda request: request.stale)
-    async def get(self, request: pb.GetRequest, _context: Context) -> pb.ObjectReply:
+    async def get(self, request: pb.GetRequest, _context: HandlerContext) -> pb.ObjectReply:
         """One object."""
         kind = request.kind
         caller = require_caller(self._store.view, ORIGIN.get())
@@ -80,7 +80,7 @@ class Reads:
         return object_reply(self._shown(_FIND[kind](callers_view(self._store.view), request.ref)))
 
     @handles(calls.LIST, local=lambda request: request.stale)
-    async def list(self, request: pb.ListRequest, _context: Context) -> pb.ListReply:
+    async def list(self, request: pb.ListRequest, _context: HandlerContext) -> pb.ListReply:
         """The objects that pass the filters, oldest first and encoded for clients: one page, and the ``after`` of
         the next. ``service_status`` lists services as the numbers of their tasks."""
         kind = request.kind

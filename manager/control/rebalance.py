@@ -5,7 +5,7 @@ from pyswarm.common.types import Task
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply, object_reply
 from pyswarm.manager.tasks.rebalance.moves import planned_moves, start_move
 from pyswarm.proto.control import calls
@@ -21,13 +21,13 @@ class RebalanceControl:
         self._clock = clock
 
     @handles(calls.PLAN_REBALANCE)
-    async def plan(self, _request: pb.Empty, _context: Context) -> pb.ListReply:
+    async def plan(self, _request: pb.Empty, _context: HandlerContext) -> pb.ListReply:
         """Returns the moves that even out the nodes, in their order."""
         await self._raft.read_barrier()
         return list_reply([move async for move in planned_moves(self._store.view, Slices(self._clock))])
 
     @handles(calls.MOVE_TASK)
-    async def move(self, request: pb.MoveTaskRequest, _context: Context) -> pb.ObjectReply:
+    async def move(self, request: pb.MoveTaskRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts one move, and returns its new task."""
 
         def build(tx: Transaction) -> Task:

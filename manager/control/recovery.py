@@ -9,8 +9,8 @@ from pyswarm.common.types import Volume
 from pyswarm.common.types.recovery import PlannedRestore, RecoveryPlan
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.control.nodes import NodeControl
+from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.volume_data.backups import restore
@@ -24,7 +24,7 @@ class RecoveryControl:
     """Runs on the leader only."""
 
     def __init__(
-        self, store: Store, raft: RaftLeadership, nodes: NodeControl, losses: HostLosses, stores_read: StoresRead
+        self, store: Store, raft: RaftLeadership, nodes: NodeHandlers, losses: HostLosses, stores_read: StoresRead
     ) -> None:
         self._losses = losses
         self._stores_read = stores_read
@@ -33,7 +33,7 @@ class RecoveryControl:
         self._nodes = nodes
 
     @handles(calls.PLAN_RECOVERY)
-    async def plan(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
+    async def plan(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
         """What ``recover`` would do."""
         return object_reply(await self._plan(request))
 
@@ -51,7 +51,7 @@ class RecoveryControl:
         )
 
     @handles(calls.RECOVER_VOLUMES)
-    async def recover(self, request: pb.RecoveryRequest, _context: Context) -> pb.ObjectReply:
+    async def recover(self, request: pb.RecoveryRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Begins the restores. It can be repeated for those that had a problem."""
         plan = await self._plan(request)
         # Removing a node deletes the records of volumes that no slot waits for.

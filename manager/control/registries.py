@@ -8,7 +8,7 @@ from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound
 from pyswarm.common.types import RegistryAuth, RegistryLogin
 from pyswarm.manager.access.users.actions import present_cluster
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
@@ -29,7 +29,7 @@ class RegistryControl:
         return [replace(login, auth=RegistryAuth()) for login in present_cluster(self._store.view).registries]
 
     @handles(calls.LOGIN_REGISTRY)
-    async def login(self, request: pb.LoginRegistryRequest, _context: Context) -> pb.Empty:
+    async def login(self, request: pb.LoginRegistryRequest, _context: HandlerContext) -> pb.Empty:
         """Stores credentials, in place of earlier ones for the same registry."""
         registry = request.ref
         for what, text, limit in (
@@ -62,7 +62,7 @@ class RegistryControl:
         return pb.Empty()
 
     @handles(calls.LOGOUT_REGISTRY)
-    async def logout(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+    async def logout(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
         """Removes the credentials for a registry."""
         registry = request.ref
 

@@ -27,7 +27,7 @@ from pyswarm.manager.consensus.state.references import (
     protected_by,
     users_of,
 )
-from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, Context, handles
+from pyswarm.manager.control.handler_table import COMMIT_RESERVE_S, HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.validate.domains import check_certificate, check_passwords
@@ -117,17 +117,17 @@ class FileControl:
         self._clock = clock
 
     @handles(calls.CREATE_SECRET)
-    async def _create_secret(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+    async def _create_secret(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Creates a secret."""
         return object_reply(await self.create(decoded(request.spec, SecretSpec)))
 
     @handles(calls.CREATE_CONFIG)
-    async def _create_config(self, request: pb.CreateRequest, _context: Context) -> pb.ObjectReply:
+    async def _create_config(self, request: pb.CreateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Creates a config."""
         return object_reply(await self.create(decoded(request.spec, ConfigSpec)))
 
     @handles(calls.UPDATE_SECRET)
-    async def _update_secret(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+    async def _update_secret(self, request: pb.UpdateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes a secret's labels or content."""
         spec = decoded(request.spec, SecretSpec)
         secret = await self.update("secret", request.ref, request.version, spec, request.stack)
@@ -135,18 +135,18 @@ class FileControl:
         return pb.ObjectReply(object=encoded(secret), warnings=warnings)
 
     @handles(calls.UPDATE_CONFIG)
-    async def _update_config(self, request: pb.UpdateRequest, _context: Context) -> pb.ObjectReply:
+    async def _update_config(self, request: pb.UpdateRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes a config's labels or content."""
         spec = decoded(request.spec, ConfigSpec)
         return object_reply(await self.update("config", request.ref, request.version, spec, request.stack))
 
     @handles(calls.REMOVE_SECRET)
-    async def _remove_secret(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+    async def _remove_secret(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
         """Removes a secret."""
         return await self._remove_file("secret", request.ref, context.timeout_s)
 
     @handles(calls.REMOVE_CONFIG)
-    async def _remove_config(self, request: pb.RemoveRequest, context: Context) -> pb.Empty:
+    async def _remove_config(self, request: pb.RemoveRequest, context: HandlerContext) -> pb.Empty:
         """Removes a config."""
         return await self._remove_file("config", request.ref, context.timeout_s)
 

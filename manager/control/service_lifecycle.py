@@ -19,7 +19,7 @@ from pyswarm.manager.access.users import callers_view, check_object, require_cal
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.statuses import is_on_live_node
 from pyswarm.manager.control.engine_reach import require_rights_of
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps
 from pyswarm.manager.tasks.orchestrator.plan_stopped import restart_steps, started
@@ -37,7 +37,7 @@ class ServiceLifecycle:
         self._queries = queries
 
     @handles(calls.STOP_SERVICE)
-    async def stop(self, request: pb.StopServiceRequest, _context: Context) -> pb.WarningsReply:
+    async def stop(self, request: pb.StopServiceRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Marks the service as stopped; the orchestrator ends its tasks."""
         grace_ns = request.timeout_s * SECOND_NS if request.HasField("timeout_s") else None
 
@@ -56,7 +56,7 @@ class ServiceLifecycle:
         return pb.WarningsReply(warnings=await self._send(stopping, signal.SIGKILL))
 
     @handles(calls.START_SERVICE)
-    async def start(self, request: pb.StartServiceRequest, _context: Context) -> pb.Empty:
+    async def start(self, request: pb.StartServiceRequest, _context: HandlerContext) -> pb.Empty:
         """Gives a task to each slot that has none. A job continues its present run, or waits for its schedule."""
 
         def build(tx: Transaction) -> Service:
@@ -71,7 +71,7 @@ class ServiceLifecycle:
         return pb.Empty()
 
     @handles(calls.SIGNAL_SERVICE)
-    async def signal(self, request: pb.SignalServiceRequest, _context: Context) -> pb.Empty:
+    async def signal(self, request: pb.SignalServiceRequest, _context: HandlerContext) -> pb.Empty:
         """Sends a signal to the service's containers. Raises Unavailable if one did not get it."""
         if not 0 < request.signal <= signal.SIGRTMAX:
             raise InvalidArgument(f"invalid signal: {request.signal}")
@@ -85,7 +85,7 @@ class ServiceLifecycle:
         return pb.Empty()
 
     @handles(calls.PULL_SERVICE)
-    async def pull(self, request: pb.PullServiceRequest, _context: Context) -> pb.Empty:
+    async def pull(self, request: pb.PullServiceRequest, _context: HandlerContext) -> pb.Empty:
         """Records another digest of the service's image. Only an update makes tasks use it."""
 
         def build(tx: Transaction) -> None:

@@ -12,7 +12,7 @@ from pyswarm.common.errors import PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in
 from pyswarm.common.security.tls import TLSIdentity
-from pyswarm.common.types.operation import Progress
+from pyswarm.common.types.operation import OperationProgress
 from pyswarm.manager.access.audit import Auditor, AuditTrail
 from pyswarm.manager.access.users import UserActions
 from pyswarm.manager.ca.changes import CAChanges
@@ -29,14 +29,14 @@ from pyswarm.manager.control.backup_stores import BackupStoreControl
 from pyswarm.manager.control.cluster import ClusterControl
 from pyswarm.manager.control.domains import DomainControl
 from pyswarm.manager.control.engine_reach import EngineReach
-from pyswarm.manager.control.handler_table import HANDLERS, Context, Handler
+from pyswarm.manager.control.handler_table import HANDLERS, Handler, HandlerContext
 from pyswarm.manager.control.host_loss import HostLossControl
 from pyswarm.manager.control.images import ImageControl
 from pyswarm.manager.control.network_check import NetworkCheckControl
 from pyswarm.manager.control.network_paths import NetworkPaths
 from pyswarm.manager.control.networks import NetworkControl
 from pyswarm.manager.control.node_failover import NodeFailoverControl
-from pyswarm.manager.control.nodes import Managers, NodeControl
+from pyswarm.manager.control.nodes import NodeHandlers, RaftMembers
 from pyswarm.manager.control.notify import NotifyControl
 from pyswarm.manager.control.operations import OperationControl
 from pyswarm.manager.control.projects.history import ProjectHistory
@@ -60,7 +60,7 @@ from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.hosts import HostSearch
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.control.volumes.mounted import MountedVolumes
-from pyswarm.manager.control.volumes.paths import PathRecords
+from pyswarm.manager.control.volumes.paths import PathHandlers
 from pyswarm.manager.control.volumes.projects import ProjectDataControl
 from pyswarm.manager.control.volumes.unsent import UnsentData
 from pyswarm.manager.control.volumes.update import VolumeUpdates
@@ -105,8 +105,8 @@ class ControlServicer:
         stores_read: StoresRead,
         surveys: Surveys,
         status: StatusCollector,
-        managers: Managers | None = None,
-        progress: Callable[[str], Progress] = lambda _operation_id: Progress(),
+        managers: RaftMembers | None = None,
+        progress: Callable[[str], OperationProgress] = lambda _operation_id: OperationProgress(),
         has_replayed: Callable[[], bool] = lambda: True,
     ) -> None:
         self._clock = clock
@@ -117,7 +117,7 @@ class ControlServicer:
         self._node_id = identity.node_id
         self._trail = AuditTrail(store, clock)
         self.auditor = Auditor(self._trail, store, identity.node_id, clock)
-        nodes = NodeControl(store, raft, clock, managers, status.losses.facts)
+        nodes = NodeHandlers(store, raft, clock, managers, status.losses.facts)
         volumes = VolumeControl(store, raft, clock, queries)
         volume_copies = VolumeCopies(store, raft, queries)
         mounted = MountedVolumes(store, queries)
@@ -146,7 +146,7 @@ class ControlServicer:
             NetworkCheckControl(store, raft, queries),
             NetworkControl(store, raft, clock),
             NetworkPaths(store, raft, queries, clock),
-            PathRecords(store, raft, queries),
+            PathHandlers(store, raft, queries),
             NodeFailoverControl(store, raft, clock, queries, status.losses, stores_read),
             NotifyControl(store, raft, clock, identity.node_id),
             OperationControl(store, raft, clock, volumes, progress),
@@ -221,7 +221,7 @@ class ControlServicer:
         remaining_s = grpc_context.time_remaining()
         timeout_s = DEFAULT_TIMEOUT_S if remaining_s is None else float(remaining_s)
         forwarder = forwarded_by(grpc_context)
-        context = Context(timeout_s, forwarder, forwarder or self._node_id, grpc_context)
+        context = HandlerContext(timeout_s, forwarder, forwarder or self._node_id, grpc_context)
         handle = partial(handler.method, self._owners[call], request, context)
 
         async def on_leader() -> Reply:

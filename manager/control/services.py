@@ -34,7 +34,7 @@ from pyswarm.manager.access.users import callers_view, may_use_logins, require_c
 from pyswarm.manager.access.users.domains import require_own_domains
 from pyswarm.manager.access.users.volumes import require_no_adoption
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.nodes import require_version
 from pyswarm.manager.control.order import in_order_of
 from pyswarm.manager.control.replies import object_reply
@@ -111,7 +111,7 @@ class ServiceControl:
         self._changes = ServiceChanges(store, clock)
 
     @handles(calls.CREATE_SERVICE)
-    async def create(self, request: pb.CreateRequest, context: Context) -> pb.ObjectReply:
+    async def create(self, request: pb.CreateRequest, context: HandlerContext) -> pb.ObjectReply:
         """Creates a service."""
         spec = decoded(request.spec, ServiceSpec)
         await self._mounted.require(spec, None)
@@ -121,7 +121,7 @@ class ServiceControl:
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, None)])
 
     @handles(calls.UPDATE_SERVICE)
-    async def update(self, request: pb.UpdateRequest, context: Context) -> pb.ObjectReply:
+    async def update(self, request: pb.UpdateRequest, context: HandlerContext) -> pb.ObjectReply:
         """Gives a service a new spec, or its previous one."""
         target, auth = (request.ref, request.version), (request.registry_auth, request.registry_auth_from)
         if request.rollback:
@@ -144,7 +144,7 @@ class ServiceControl:
         return _reply(stored, [*warnings, *await self._volume_warnings.of(stored.service, present)])
 
     @handles(calls.REMOVE_SERVICE)
-    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.WarningsReply:
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Removes a service."""
         return pb.WarningsReply(warnings=await self._changes.remove(request.ref))
 

@@ -33,7 +33,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.references import missing_files
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.services import (
@@ -60,7 +60,7 @@ from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
 
 
-class Refusal(NamedTuple):
+class StackRefusal(NamedTuple):
     """The first part of a stack that would be refused. ``kind`` is ``network`` or ``service``."""
 
     kind: str
@@ -78,7 +78,7 @@ class StackCheck:
         self._mounted = mounted
 
     @handles(calls.CHECK_STACK)
-    async def _check_stack(self, request: pb.CheckStackRequest, _context: Context) -> pb.CheckStackReply:
+    async def _check_stack(self, request: pb.CheckStackRequest, _context: HandlerContext) -> pb.CheckStackReply:
         """Finds the first part of a stack that would be refused."""
         refusal = await self.check(
             request.removed,
@@ -89,7 +89,7 @@ class StackCheck:
 
     async def check(
         self, removed: Iterable[str], networks: Sequence[NetworkSpec], services: Sequence[ServiceSpec]
-    ) -> Refusal | None:
+    ) -> StackRefusal | None:
         """The first of these parts that would be refused once the services ``removed`` are gone."""
         await self._raft.read_barrier()
         if refusal := _unaware_of_move(callers_view(self._store.view), services):
@@ -116,7 +116,7 @@ class StackCheck:
         newest = 1
         for position, (kind, name, put) in enumerate(steps):
             if failure is not None and position == failure[0]:
-                return Refusal(kind, name, str(failure[1]))
+                return StackRefusal(kind, name, str(failure[1]))
             await slices.pause()
             try:
                 needed = format_of(put())
@@ -129,20 +129,20 @@ class StackCheck:
             except PyswarmError as exc:
                 if exc.retryable:
                     raise  # another manager leads by now, or will
-                return Refusal(kind, name, str(exc))
+                return StackRefusal(kind, name, str(exc))
         known = callers_view(self._store.view).services
         refused = await self._mounted.refused((spec, known.by_name(spec.name)) for spec in services)
-        return Refusal("service", refused[0].name, str(refused[1])) if refused else None
+        return StackRefusal("service", refused[0].name, str(refused[1])) if refused else None
 
 
-def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> Refusal | None:
+def _unaware_of_move(view: View, services: Sequence[ServiceSpec]) -> StackRefusal | None:
     """Clients of earlier releases do not read where a project that has moved in has its data, and would give it
     empty volumes. So would a rollback to before the move."""
     moved = {config.spec.labels.get(MOVED_IN_LABEL) for config in view.configs.values()} - {None}
     for spec in services:
         if (project := spec.labels.get(PROJECT_LABEL)) in moved and MOVED_IN_LABEL not in spec.labels:
             remedy = "run 'compose up' with pyswarm 0.5 or later"
-            return Refusal("service", spec.name, f"{project} has moved in, and would lack its data: {remedy}")
+            return StackRefusal("service", spec.name, f"{project} has moved in, and would lack its data: {remedy}")
     return None
 
 

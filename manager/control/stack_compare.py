@@ -11,7 +11,7 @@ from pyswarm.common.types import ConfigSpec, SecretSpec, Service
 from pyswarm.manager.access.users import callers_view, require_caller, require_owner
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.resources.fileversions.deployed import makes_version
 from pyswarm.manager.tasks.images import ImageCopies
@@ -28,7 +28,7 @@ class StackComparison:
         self._copies = copies
 
     @handles(calls.COMPARE_STACK)
-    async def compare(self, request: pb.CompareStackRequest, context: Context) -> pb.CompareStackReply:
+    async def compare(self, request: pb.CompareStackRequest, context: HandlerContext) -> pb.CompareStackReply:
         """Finds the secrets and configs with another content, and the services whose image has a new build."""
         changed = self._changed_files
         return pb.CompareStackReply(

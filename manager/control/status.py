@@ -10,7 +10,7 @@ from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.consensus.leading.forward import NO_LEADER, LeaderCalls
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -40,13 +40,13 @@ class StatusControl:
         self._queries = queries
 
     @handles(calls.GET_HOST_REPORT)
-    async def host_report(self, request: pb.HostReportRequest, _context: Context) -> pb.HostReport:
+    async def host_report(self, request: pb.HostReportRequest, _context: HandlerContext) -> pb.HostReport:
         """Returns a node's checks and logs."""
         node = self._store.view.nodes.find(request.node)
         return pb.HostReport(report=await self._queries.ask(node.id, NODE_REPORT, None, host_report.TIMEOUT_S))
 
     @handles(calls.GET_STATUS, local=lambda _request: True)
-    async def status(self, request: pb.Empty, context: Context) -> pb.ObjectReply:
+    async def status(self, request: pb.Empty, context: HandlerContext) -> pb.ObjectReply:
         """Returns the leader's status. Unlike other reads it works without a leader, and waits for one only
         while an election can succeed."""
         caller = require_caller(self._store.view, ORIGIN.get())

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import Any, Protocol
 
-from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, origin_in, origin_metadata
@@ -37,7 +37,7 @@ class RaftPosition(RaftLeadership, Protocol):
     generation: RaftGeneration
 
 
-async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> Backup:
+async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> SwarmBackupFile:
     """A backup with everything that was acknowledged before the call. Raises NotLeader."""
     await raft.read_barrier()
     index, serialise = store.view.index, store.snapshot()
@@ -45,7 +45,7 @@ async def make_backup(store: Store, raft: RaftPosition, clock: Clock) -> Backup:
     return _backup(store, state, clock, index=index, term=raft.term, generation=raft.generation.number)
 
 
-def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None) -> Backup:
+def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None) -> SwarmBackupFile:
     """A backup from a manager's ``raft`` folder. Raises RaftStorageError for a damaged one, NewerRelease for one
     that this release cannot read, SwarmLocked without its unlock key among those ``given``, and FailedPrecondition
     if there is no swarm in it."""
@@ -59,7 +59,9 @@ def backup_of_folder(folder: Path, clock: Clock, given: UnlockKeys | None = None
     return _backup(store, state, clock, index=log.last_index, term=log.term, generation=log.generation.number)
 
 
-def _backup(store: Store, state: bytes, clock: Clock, *, index: int, term: int, generation: int) -> Backup:
+def _backup(
+    store: Store, state: bytes, clock: Clock, *, index: int, term: int, generation: int
+) -> SwarmBackupFile:
     cluster = store.view.cluster
     if cluster is None:
         raise FailedPrecondition("there is no swarm in the managers' log")
@@ -72,7 +74,7 @@ def _backup(store: Store, state: bytes, clock: Clock, *, index: int, term: int, 
         generation=generation,
         state_bytes=len(state),
     )
-    return Backup(head, state)
+    return SwarmBackupFile(head, state)
 
 
 class BackupsServicer(backup_pb2_grpc.BackupsServicer):

@@ -11,7 +11,7 @@ from pyswarm.common.types import Service
 from pyswarm.common.types.usage import Usage
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
 from pyswarm.manager.monitoring.status.host_loss_metrics import host_loss_metrics
@@ -38,14 +38,14 @@ class UsageControl:
         self._usage = usage
 
     @handles(calls.GET_USAGE)
-    async def usage(self, _request: pb.Empty, _context: Context) -> pb.ObjectReply:
+    async def usage(self, _request: pb.Empty, _context: HandlerContext) -> pb.ObjectReply:
         """Returns what services and nodes use now."""
         view, current = callers_view(self._store.view), self._usage.ledger.current
         services = {key: usage for key, usage in current.services.items() if key in view.services}
         return object_reply(Usage(services=services, nodes=current.nodes))
 
     @handles(calls.GET_USAGE_HISTORY)
-    async def usage_history(self, request: pb.UsageHistoryRequest, _context: Context) -> pb.ObjectReply:
+    async def usage_history(self, request: pb.UsageHistoryRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns the last hour of a service, a stack or a node."""
         view, ledger = callers_view(self._store.view), self._usage.ledger
         if sum(map(bool, (request.service, request.stack, request.node))) != 1:
@@ -58,7 +58,7 @@ class UsageControl:
         return object_reply(history)
 
     @handles(calls.GET_METRICS)
-    async def metrics(self, _request: pb.Empty, _context: Context) -> pb.MetricsReply:
+    async def metrics(self, _request: pb.Empty, _context: HandlerContext) -> pb.MetricsReply:
         """Returns the metrics of the nodes, and of the services, domains and volumes that the caller sees."""
         view, now_s = callers_view(self._store.view), self._clock.now()
         metrics = (

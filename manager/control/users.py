@@ -3,7 +3,7 @@
 from pyswarm.common.types import ClusterEvent, User
 from pyswarm.manager.access.audit import Auditor
 from pyswarm.manager.access.users import UserActions
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.proto.control import calls
@@ -18,34 +18,34 @@ class UserControl:
         self._auditor = auditor
 
     @handles(calls.CREATE_USER)
-    async def create(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
+    async def create(self, request: pb.UserRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Creates a user of the API over TCP."""
         return object_reply(await self._users.create(decoded(request.spec, User), request.csr_pem))
 
     @handles(calls.UPDATE_USER)
-    async def update(self, request: pb.UserRequest, _context: Context) -> pb.ObjectReply:
+    async def update(self, request: pb.UserRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes a user's rights, and renews the certificate if a request for it is given."""
         return object_reply(await self._users.update(decoded(request.spec, User), request.csr_pem))
 
     @handles(calls.REMOVE_USER)
-    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
         """Removes a user."""
         await self._users.remove(request.ref)
         return pb.Empty()
 
     @handles(calls.ROTATE_USER_CA)
-    async def rotate_ca(self, _request: pb.Empty, _context: Context) -> pb.Empty:
+    async def rotate_ca(self, _request: pb.Empty, _context: HandlerContext) -> pb.Empty:
         """Replaces the users' CA."""
         await self._users.rotate_ca()
         return pb.Empty()
 
     @handles(calls.AUDIT_REFUSAL)
-    async def audit_refusal(self, request: pb.AuditRefusalRequest, context: Context) -> pb.Empty:
+    async def audit_refusal(self, request: pb.AuditRefusalRequest, context: HandlerContext) -> pb.Empty:
         """Notes a request that a gateway has refused."""
         self._auditor.refused(decoded(request.event, ClusterEvent), context.grpc, entered=context.forwarded_by)
         return pb.Empty()
 
     @handles(calls.CERTIFY_SERVER, local=lambda _request: True)
-    async def certify_server(self, request: pb.CertifyServerRequest, _context: Context) -> pb.ObjectReply:
+    async def certify_server(self, request: pb.CertifyServerRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Certifies the key with which a manager's host serves users."""
         return object_reply(self._users.certify_server(request.csr_pem, request.served_at))

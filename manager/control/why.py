@@ -11,14 +11,14 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.control.domains import DomainControl
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.task_names import tasks_in
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.monitoring.status.synchronous import service_notes
 from pyswarm.manager.tasks.orchestrator.why import last_failures, why_service, why_slot
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task
 from pyswarm.manager.volume_data.recovery.loss_wording import service_advice, visible_part
@@ -49,7 +49,7 @@ class WhyControl:
         self._domains = domains
 
     @handles(calls.WHY)
-    async def why(self, request: pb.WhyRequest, _context: Context) -> pb.ObjectReply:
+    async def why(self, request: pb.WhyRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Explains the slots of a service in which no task runs, or the newest does not. ``slot`` limits this to
         one of them or, for a global service, to one node. Raises NotFound for a service, slot or node that does
         not exist."""
@@ -59,7 +59,7 @@ class WhyControl:
         service = view.services.find(request.ref)
         asked = tasks_in(view, service, slot) if slot else view.tasks.by_service(service.id)
         slices, now = Slices(self._clock), timestamp(self._clock.now())
-        snapshot: Snapshot | None = None
+        snapshot: SchedulerSnapshot | None = None
         found: list[TaskDiagnosis] = []
         more = 0
         for tasks in _by_slot(service, asked):

@@ -11,7 +11,7 @@ from pyswarm.common.types.zone import Zone, ZoneSpec
 from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.reads import wait_until_readable
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.resources.zones.child_calls import ask_provider
@@ -34,14 +34,14 @@ class ZoneControl:
         self._clock = clock
 
     @handles(calls.LIST_ZONES, local=lambda request: request.stale)
-    async def statuses(self, request: pb.ListDomainsRequest, _context: Context) -> pb.ListReply:
+    async def statuses(self, request: pb.ListDomainsRequest, _context: HandlerContext) -> pb.ListReply:
         """All zones by name, with the hosts that they have."""
         await wait_until_readable(self._store, self._raft, request.stale)
         view, now = callers_view(self._store.view), timestamp(self._clock.now())
         return list_reply(zone_status(view, zone, now) for zone in sorted(view.zones.values(), key=lambda z: z.id))
 
     @handles(calls.ADD_ZONE)
-    async def add(self, request: pb.AddZoneRequest, _context: Context) -> pb.Empty:
+    async def add(self, request: pb.AddZoneRequest, _context: HandlerContext) -> pb.Empty:
         """Stores a zone that can be read. One that is known gets the new settings, and keeps its records."""
         name = parse_name(request.ref)
         if is_wildcard(name):
@@ -76,7 +76,7 @@ class ZoneControl:
         return pb.Empty()
 
     @handles(calls.REMOVE_ZONE)
-    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
         """Forgets a zone. Its records stay, so that its sites do."""
         name = parse_name(request.ref)
 

@@ -18,7 +18,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups.last_backups import keep_last_backups
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.steps import Order, running_on
-from pyswarm.manager.volume_data.standby.orders import Orders
+from pyswarm.manager.volume_data.standby.orders import ReplicaOrders
 from pyswarm.proto.jobs import DISOWN_REPLICA
 from pyswarm.proto.queries import FOREIGN_USE
 
@@ -35,7 +35,7 @@ class MoveOutLoop(StoreLoop):
 
     def __init__(self, store: Store, clock: Clock, jobs: JobRunner, queries: QueryBroker) -> None:
         super().__init__(store, clock)
-        self._orders = Orders(jobs)
+        self._orders = ReplicaOrders(jobs)
         self._queries = queries
         self._is_due = False
         self._next_check_s = 0.0

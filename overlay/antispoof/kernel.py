@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from ipaddress import ip_interface
 
 from pyswarm.overlay.antispoof import plan
-from pyswarm.overlay.antispoof.plan import Bridge, Elements, LinkReport, Port
+from pyswarm.overlay.antispoof.plan import Bridge, BridgePort, Elements, LinkReport
 from pyswarm.overlay.linux import nftmessages, rtnetlink
 from pyswarm.overlay.linux.links import nested
 from pyswarm.overlay.linux.rtnetlink import RouteSocket, attr
@@ -70,7 +70,9 @@ def stop_unchecked_learning(route: RouteSocket, bridges: Mapping[int, Bridge]) -
     route.send([rtnetlink.link_message(index, attr(rtnetlink.IFLA_LINKINFO, info)) for index in indexes])
 
 
-def read_ports(route: RouteSocket, number: int, bridges: Mapping[int, Bridge]) -> Iterator[tuple[Port, bool]]:
+def read_ports(
+    route: RouteSocket, number: int, bridges: Mapping[int, Bridge]
+) -> Iterator[tuple[BridgePort, bool]]:
     """Yields the ports on ``bridges`` that lead into the namespace with this number, and whether the interface at
     their other end has an address. There are none if the namespace is gone."""
     try:
@@ -86,10 +88,10 @@ def read_ports(route: RouteSocket, number: int, bridges: Mapping[int, Bridge]) -
         # The index may be that of a device in a third namespace.
         if port is not None and (port.peer, port.peer_nsid) == (end.index, number) and port.master in bridges:
             has_addr = any(index == end.index for index, _, _ in held)
-            yield Port(port.name, bridges[port.master].name, end.mac, addrs), has_addr
+            yield BridgePort(port.name, bridges[port.master].name, end.mac, addrs), has_addr
 
 
-def forget_neighbours(route: RouteSocket, bridge_index: int, port: Port) -> None:
+def forget_neighbours(route: RouteSocket, bridge_index: int, port: BridgePort) -> None:
     """Has the host forget the MAC of an earlier container with a new port's address. Engines that choose random
     MACs announce them, but their first announcement may come before the port is in the table."""
     route.send(

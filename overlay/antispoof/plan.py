@@ -94,7 +94,7 @@ class Bridge(msgspec.Struct, frozen=True):
     learns_unchecked: bool = False
 
 
-class Port(msgspec.Struct, frozen=True):
+class BridgePort(msgspec.Struct, frozen=True):
     """The host's end of a container's interface. ``mac`` is that of the container's end. ``addrs`` are those of
     all its interfaces, as Linux may send from any of them on each."""
 
@@ -140,7 +140,7 @@ def is_guarded(bridge: str) -> bool:
     return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
 
 
-def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[str, Port]) -> bool:
+def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[str, BridgePort]) -> bool:
     """Whether the kernel may now differ from the known ``bridges``, by index, and ``ports``, by name. A new port
     without a carrier sends nothing, and is reported again when it gets one."""
     port = ports.get(report.name)
@@ -151,14 +151,14 @@ def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[st
     return report.has_carrier if port is None else port.bridge != bridges[report.master].name
 
 
-def modes(ports: Iterable[Port], before: Mapping[str, Mode], senders: Collection[Sender]) -> dict[str, Mode]:
+def modes(ports: Iterable[BridgePort], before: Mapping[str, Mode], senders: Collection[Sender]) -> dict[str, Mode]:
     """Returns the mode of each port by its name. New ports are missing from ``before``."""
     net_admin = {addr: sender.net_admin for sender in senders for addr in sender.addrs}
     is_awaited = any(sender.is_awaited for sender in senders)
     return {port.name: _mode(port, before.get(port.name), net_admin, is_awaited=is_awaited) for port in ports}
 
 
-def _mode(port: Port, before: Mode | None, known: Mapping[str, bool], *, is_awaited: bool) -> Mode:
+def _mode(port: BridgePort, before: Mode | None, known: Mapping[str, bool], *, is_awaited: bool) -> Mode:
     net_admin = {known[addr] for addr in port.addrs if addr in known}
     # A router stays one, as it can change the addresses by which it was recognized.
     if before is Mode.ROUTER or True in net_admin:
@@ -172,7 +172,7 @@ def _mode(port: Port, before: Mode | None, known: Mapping[str, bool], *, is_awai
     return Mode.PROVISIONAL if is_awaited and port.bridge == DEFAULT_BRIDGE else Mode.UNCLAIMED
 
 
-def inherited_mode(port: Port, left: Mapping[str, Collection[str]] | None) -> Mode | None:
+def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None) -> Mode | None:
     """Returns the mode of a port that is older than this daemon; None if it is to be treated as new. ``left`` has
     the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, if there is one."""
     if left is not None and port.name in left[CHECKED]:
@@ -181,7 +181,7 @@ def inherited_mode(port: Port, left: Mapping[str, Collection[str]] | None) -> Mo
     return None if started_meanwhile else Mode.UNCLAIMED
 
 
-def elements(bridges: Iterable[Bridge], ports: Mapping[Port, Mode]) -> Elements:
+def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Elements:
     """Returns the content of the sets. Nothing of the default bridge is reserved, as the owner's containers
     there may talk to tasks."""
     ours = {
@@ -190,7 +190,7 @@ def elements(bridges: Iterable[Bridge], ports: Mapping[Port, Mode]) -> Elements:
         if is_guarded(port.bridge) or (port.bridge in EGRESS_BRIDGES and mode is not Mode.UNCLAIMED)
     }
     checked = [port for port, mode in ports.items() if mode in (Mode.CHECKED, Mode.PROVISIONAL)]
-    owners: list[Bridge | Port] = [bridge for bridge in bridges if is_guarded(bridge.name)]
+    owners: list[Bridge | BridgePort] = [bridge for bridge in bridges if is_guarded(bridge.name)]
     owners += [port for port in checked if port in ours]
     return {
         PORTS: frozenset((port.name,) for port in ours),

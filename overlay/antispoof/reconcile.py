@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from pyswarm.common.types import Finding
 from pyswarm.overlay.antispoof import kernel, plan
-from pyswarm.overlay.antispoof.plan import Bridge, Elements, LinkReport, Mode, Port, Sender
+from pyswarm.overlay.antispoof.plan import Bridge, BridgePort, Elements, LinkReport, Mode, Sender
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.links import index_of
 from pyswarm.overlay.linux.nft import Nft
@@ -29,12 +29,12 @@ class PortReconciler:
         self._is_closed = False
         self._has_inherited = False
         self._bridges: dict[int, Bridge] = {}
-        self._ports: dict[str, Port] = {}
+        self._ports: dict[str, BridgePort] = {}
         self._modes: dict[str, Mode] = {}
         #: Ports that had no address when they were read. No link report says when they get one.
         self._pending: set[str] = set()
         #: The bridges and ports from which the table was made last.
-        self._applied: tuple[Mapping[int, Bridge], Mapping[Port, Mode]] | None = None
+        self._applied: tuple[Mapping[int, Bridge], Mapping[BridgePort, Mode]] | None = None
         #: The elements and subnets that were loaded last.
         self._loaded: tuple[Elements, frozenset[str]] | None = None
 
@@ -115,7 +115,7 @@ class PortReconciler:
         self._bridges = kernel.read_bridges(route)
         kernel.stop_unchecked_learning(route, self._bridges)
 
-    def _read(self, route: RouteSocket, number: int) -> list[Port]:
+    def _read(self, route: RouteSocket, number: int) -> list[BridgePort]:
         """Reads the ports of a namespace, and returns the new ones. Until an interface has its address, the engine
         may change its MAC."""
         found = [

@@ -6,7 +6,14 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pyswarm.common.system.interfaces import policy_route_device, source_towards
 from pyswarm.common.types import Finding, ProbeResult
 from pyswarm.common.types.paths import HostNetwork
-from pyswarm.overlay.checks.hosts import HostPaths, host_paths, mtu_findings, oversized, probe_result, with_sizes
+from pyswarm.overlay.checks.hosts import (
+    TransportPaths,
+    host_paths,
+    mtu_findings,
+    oversized,
+    probe_result,
+    with_sizes,
+)
 from pyswarm.overlay.checks.pathmtu import path_mtus
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
@@ -100,7 +107,7 @@ def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
     return ""
 
 
-def _echoes(paths: HostPaths) -> dict[str, Echo]:
+def _echoes(paths: TransportPaths) -> dict[str, Echo]:
     if not paths.device:
         return {}  # a host is routed to only while it answers the transport's own probes
     try:
@@ -109,7 +116,7 @@ def _echoes(paths: HostPaths) -> dict[str, Echo]:
         return dict.fromkeys(paths.addrs, Echo(error=str(exc)))
 
 
-def _sizes(paths: HostPaths, working: set[tuple[str, str]]) -> dict[str, int]:
+def _sizes(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:
     addrs = [addr for node_id, addr in paths.addrs.items() if (node_id, paths.names[node_id]) in working]
     try:
         return path_mtus(addrs, paths.device, paths.mtu)

@@ -16,7 +16,7 @@ from pyswarm.overlay.types.findings import FAILED
 from pyswarm.overlay.types.network import LocalNetwork, Underlay
 
 
-class HostPaths(msgspec.Struct, frozen=True):
+class TransportPaths(msgspec.Struct, frozen=True):
     """The paths of one transport to other hosts. ``addrs`` and ``names`` have, by node id, the address that
     answers and the name of the transport. ``mtu`` is the largest packet of a container that they have to carry.
 
@@ -31,7 +31,9 @@ class HostPaths(msgspec.Struct, frozen=True):
     extra_bytes: int = 0
 
 
-def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports: Transports) -> list[HostPaths]:
+def host_paths(
+    state: OverlayState, node_id: str, underlay: Underlay, transports: Transports
+) -> list[TransportPaths]:
     """Returns the paths of each transport that the cluster uses."""
     clear = transports.clear
     by_transport: dict[NetworkTransport, list[NetworkEntry]] = {}
@@ -40,7 +42,7 @@ def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports
     routed = by_transport.get(NetworkTransport.ROUTED, [])
     addrs = {peer: addr for peer, addr in probe_addrs(state, node_id).items() if addr}
     mtu = _needed_mtu([*by_transport.get(NetworkTransport.VXLAN, []), *routed], clear.mtu(underlay))
-    found = [HostPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
+    found = [TransportPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
     if (encrypted := transports.encrypted) is not None:
         # An encrypted swarm has no clear device, and its hosts may have no clear path.
         is_only = probe_device(state, node_id) == names.ENCRYPTED_DEVICE
@@ -56,7 +58,7 @@ def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports
             clear.mtu(underlay) - encrypted.mtu(underlay),
         )
         described = {peer: encrypted.describe(peer) for peer in peers}
-        tunnel = [HostPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes)] if peers else []
+        tunnel = [TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes)] if peers else []
         found = tunnel if is_only else [*found, *tunnel]
     if routed:
         transport = transports.of(_local(routed[0]))
@@ -64,7 +66,7 @@ def host_paths(state: OverlayState, node_id: str, underlay: Underlay, transports
         addrs = {peer: addr for peer, addr in peers.items() if transport.describe(peer) == "routed"}
         mtu = _needed_mtu(routed, transport.mtu(underlay))
         found.append(
-            HostPaths(addrs, dict.fromkeys(addrs, "routed"), "", mtu, -clear.overhead_bytes(underlay.addr))
+            TransportPaths(addrs, dict.fromkeys(addrs, "routed"), "", mtu, -clear.overhead_bytes(underlay.addr))
         )
     return found
 
@@ -77,7 +79,7 @@ def _local(network: NetworkEntry) -> LocalNetwork:
     return msgspec.convert(network, LocalNetwork, from_attributes=True)
 
 
-def probe_result(node_id: str, echoes: Iterable[tuple[HostPaths, Mapping[str, Echo]]]) -> ProbeResult:
+def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[str, Echo]]]) -> ProbeResult:
     """Combines the answers of one host on all transports."""
     probes, rtts_s, errors = [], [], {}
     for paths, answers in echoes:
@@ -119,7 +121,7 @@ def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[
     return [Finding("network", FAILED, text, repaired=False) for text in texts]
 
 
-def with_sizes(result: ProbeResult, measured: Iterable[tuple[HostPaths, Mapping[str, int]]]) -> ProbeResult:
+def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Mapping[str, int]]]) -> ProbeResult:
     """Adds the largest packets that came back, which are given by address."""
     node_id = result.node_id
     sizes = {
@@ -131,7 +133,9 @@ def with_sizes(result: ProbeResult, measured: Iterable[tuple[HostPaths, Mapping[
     return msgspec.structs.replace(result, transports=probes)
 
 
-def mtu_findings(measured: Sequence[tuple[HostPaths, Mapping[str, int]]], state: OverlayState) -> list[Finding]:
+def mtu_findings(
+    measured: Sequence[tuple[TransportPaths, Mapping[str, int]]], state: OverlayState
+) -> list[Finding]:
     """Names the hosts that full-size packets do not reach, and the setting that suits all of them."""
     narrow: dict[tuple[str, int, int], list[str]] = {}
     settings = []

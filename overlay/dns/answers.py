@@ -17,7 +17,7 @@ import msgspec
 
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState, ServiceEntry, endpoint_name
-from pyswarm.overlay.index import Index
+from pyswarm.overlay.index import TermIndex
 
 A, PTR, MX, AAAA, ANY = 1, 12, 15, 28, 255
 NOERROR, NXDOMAIN = 0, 3
@@ -83,8 +83,8 @@ class ClusterNames:
 
     def __init__(self, state: OverlayState = _NOTHING) -> None:
         self._state = _NOTHING
-        self._endpoints = Index[EndpointKey, EndpointEntry, str](_endpoint_names)
-        self._services = Index[str, ServiceEntry, str](_service_names)
+        self._endpoints = TermIndex[EndpointKey, EndpointEntry, str](_endpoint_names)
+        self._services = TermIndex[str, ServiceEntry, str](_service_names)
         # By name and the client's isolated stack, for the queries since the last state.
         self._meanings: dict[tuple[str, str], dict[_Rank, _Records]] = {}
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []

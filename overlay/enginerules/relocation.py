@@ -34,7 +34,7 @@ _ACCEPT: Final = re.compile(r'\baccept( comment ".*")?$')
 _QUOTED: Final = re.compile(r'"[^"]*"')
 
 
-class Table(NamedTuple):
+class ListedTable(NamedTuple):
     """``text`` is its listing with handles, and ``listing`` the same in JSON."""
 
     family: str
@@ -50,13 +50,13 @@ def is_misread(listing: copies.Listing) -> bool:
     return any("set" in value if isinstance(value, dict) else str(value).startswith("@") for value in values)
 
 
-def new_name(table: Table, present: Collection[tuple[str, str]]) -> str:
+def new_name(table: ListedTable, present: Collection[tuple[str, str]]) -> str:
     """Returns a name that is not among the families and names of the ``present`` tables."""
     names = (f"saved_{table.name}{'' if number == 1 else number}" for number in count(1))
     return next(name for name in names if (table.family, name) not in present)
 
 
-def relocation(table: Table, target: str) -> str:
+def relocation(table: ListedTable, target: str) -> str:
     """Returns the commands that move the rules to the table ``target``. Raises OverlayError for a rule that nft
     cannot print."""
     old, new = f"{table.family} {table.name}", f"{table.family} {target}"
@@ -83,7 +83,7 @@ def relocation(table: Table, target: str) -> str:
     return "\n".join(commands + [f"delete {kind} {old} {name}" for kind, name, _ in others])
 
 
-def _admins_rules(table: Table, chains: Mapping[str, str]) -> dict[str, dict[int, str]]:
+def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, dict[int, str]]:
     """Returns the rules of each chain that move, by their handles."""
     own_chains = chains.keys() - _BUILT_IN - {plan.USER_CHAIN}
     staying = copies.engines_and_ours(table.listing)

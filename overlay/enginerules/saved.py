@@ -51,7 +51,7 @@ def _clean(nft: Nft, families: Sequence[str]) -> None:
     for family in families:
         for name in _unreadable(nft, family):
             command = f"list table {family} {name}"
-            table = relocation.Table(family, name, nft.with_handles(command), nft.listing(command))
+            table = relocation.ListedTable(family, name, nft.with_handles(command), nft.listing(command))
             target = relocation.new_name(table, nft.tables())
             nft.run(relocation.relocation(table, target))
             log.warning("moved rules that iptables cannot read", table=f"{family} {name}", to=f"{family} {target}")

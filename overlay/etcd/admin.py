@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 from aetcd.rpc import auth_pb2, rpc_pb2
 
-from pyswarm.overlay.etcd.client import EtcdClient, Link, prefix_end
+from pyswarm.overlay.etcd.client import EndpointChannel, EtcdClient, prefix_end
 from pyswarm.overlay.etcd.errors import EtcdRefused
 
 
@@ -68,7 +68,7 @@ class EtcdAdmin:
     async def status(self, endpoint: str, timeout_s: float = 1.0) -> MemberStatus:
         """Asks the member at ``endpoint``, and no other, for its status."""
 
-        async def ask(link: Link, deadline_s: float) -> object:
+        async def ask(link: EndpointChannel, deadline_s: float) -> object:
             return await link.maintenance.Status(rpc_pb2.StatusRequest(), timeout=deadline_s)
 
         response = await self._client.on(self._client.link(endpoint), ask, timeout_s)

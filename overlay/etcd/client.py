@@ -77,7 +77,7 @@ def prefix_end(prefix: bytes) -> bytes:
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
-class Link:
+class EndpointChannel:
     """The channel and stubs of one endpoint."""
 
     def __init__(self, url: str, tls: EtcdTLS | None) -> None:
@@ -118,7 +118,7 @@ class EtcdClient:
         self._tls = tls
         self._timeout_s = timeout_s
         self._clock: Clock = clock or SystemClock()
-        self._links: dict[str, Link] = {}
+        self._links: dict[str, EndpointChannel] = {}
         self._endpoints: tuple[str, ...] = ()
         self._current = 0
         self._set(endpoints)
@@ -155,23 +155,25 @@ class EtcdClient:
         for link in links:
             await link.close()
 
-    def link(self, url: str) -> Link:
+    def link(self, url: str) -> EndpointChannel:
         """Returns the connection to one endpoint, for calls that are about that member."""
         if url not in self._links:
-            self._links[url] = Link(url, self._tls)
+            self._links[url] = EndpointChannel(url, self._tls)
         return self._links[url]
 
-    def _next_link(self) -> Link:
+    def _next_link(self) -> EndpointChannel:
         if not self._endpoints:
             raise EtcdUnavailable("no etcd endpoint is known")
         return self.link(self._endpoints[self._current % len(self._endpoints)])
 
-    def _move_on(self, failed: Link) -> None:
+    def _move_on(self, failed: EndpointChannel) -> None:
         """Switches to the next endpoint, unless another call has done so already."""
         if self._endpoints and self._endpoints[self._current % len(self._endpoints)] == failed.url:
             self._current = (self._current + 1) % len(self._endpoints)
 
-    async def call(self, what: Callable[[Link, float], Awaitable[T]], timeout_s: float | None = None) -> T:
+    async def call(
+        self, what: Callable[[EndpointChannel, float], Awaitable[T]], timeout_s: float | None = None
+    ) -> T:
         """Runs ``what`` (given a link and a deadline in seconds) on one endpoint after the other until one
         answers.
 
@@ -193,7 +195,9 @@ class EtcdClient:
         raise error or EtcdUnavailable("etcd does not answer in time")
 
     @staticmethod
-    async def on(link: Link, what: Callable[[Link, float], Awaitable[T]], timeout_s: float) -> T:
+    async def on(
+        link: EndpointChannel, what: Callable[[EndpointChannel, float], Awaitable[T]], timeout_s: float
+    ) -> T:
         """Runs ``what`` on this endpoint and no other."""
         try:
             return await what(link, timeout_s)

@@ -50,7 +50,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Keys:
+class KeyLayout:
     """The keys under one prefix."""
 
     def __init__(self, prefix: str = PREFIX) -> None:
@@ -135,7 +135,7 @@ def decode_synced(value: bytes, before: Synced | None) -> Synced | None:
 class Mirror:
     """The entries that were read from etcd, and the state that they form."""
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: KeyLayout) -> None:
         self._keys = keys
         self._nodes: dict[str, NodeEntry] = {}
         self._networks: dict[str, NetworkEntry] = {}

@@ -11,7 +11,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.admin import EtcdAdmin, ListedMember
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
 from pyswarm.overlay.etcd.client import EtcdClient
-from pyswarm.overlay.etcd.codec import PREFIX, Keys
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout
 from pyswarm.overlay.etcd.errors import EtcdError, EtcdUnavailable
 from pyswarm.overlay.etcd.plan import (
     AddLearner,
@@ -93,7 +93,7 @@ class EtcdController:
         collectors: CollectorRegistry | None = None,
     ) -> None:
         self._persist = persist
-        self._keys = Keys(prefix)
+        self._keys = KeyLayout(prefix)
         self._prefix = prefix
         self._clock: Clock = clock or SystemClock()
         self._limits = limits or EtcdTimeouts()

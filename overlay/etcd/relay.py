@@ -20,7 +20,7 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity, open_channel
 from pyswarm.overlay.etcd.client import prefix_end
-from pyswarm.overlay.etcd.codec import PREFIX, Keys
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout
 from pyswarm.overlay.etcd.errors import EtcdError
 from pyswarm.overlay.etcd.feed import RANGE, WATCH, MapFeed
 
@@ -45,7 +45,7 @@ class MapRelay(_Handler):
     ) -> None:
         self._tls = EtcdTLS.of_identity(identity)
         self._endpoint = endpoint
-        self._root = Keys(prefix).root
+        self._root = KeyLayout(prefix).root
         self._channels: dict[str, grpc.aio.Channel] = {}
         self._watches: Counter[str] = Counter()
         self._clock: Clock = clock or SystemClock()

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.admin import EtcdAdmin
-from pyswarm.overlay.etcd.codec import PREFIX, Keys
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout
 
 log = get_logger("etcd")
 ROOT = "root"
@@ -27,7 +27,7 @@ class UserDirectory:
 
     def __init__(self, admin: EtcdAdmin, prefix: str = PREFIX) -> None:
         self._admin = admin
-        self._root = Keys(prefix).root
+        self._root = KeyLayout(prefix).root
         self._known: dict[str, str] | None = None
 
     async def secure(self, roles: Mapping[str, str]) -> None:

@@ -11,7 +11,7 @@ from pyswarm.common.runtime.clock import Clock, SystemClock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.channel import EtcdTLS, Identity
 from pyswarm.overlay.etcd.client import EtcdClient, Listing
-from pyswarm.overlay.etcd.codec import PREFIX, Keys, Mirror
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout, Mirror
 from pyswarm.overlay.etcd.follow import follow
 from pyswarm.overlay.etcd.model import OverlayState
 
@@ -68,7 +68,7 @@ class EtcdWatcher:
     ) -> None:
         self._client = client
         self._on_state = on_state
-        self._keys = Keys(prefix)
+        self._keys = KeyLayout(prefix)
         self._clock: Clock = clock or SystemClock()
         self._metrics = EtcdMetrics(collectors or CollectorRegistry())
         self._mirror = Mirror(self._keys)

@@ -12,7 +12,7 @@ import msgspec
 from pyswarm.common.network.fence import Fence
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.overlay.etcd.client import Compare, EtcdClient
-from pyswarm.overlay.etcd.codec import PREFIX, Keys, decode_fence, difference, encode_fence, encode_synced
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout, decode_fence, difference, encode_fence, encode_synced
 from pyswarm.overlay.etcd.errors import EtcdError, EtcdFenced, EtcdUnavailable
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState
 
@@ -41,7 +41,7 @@ class EtcdWriter:
 
     def __init__(self, client: EtcdClient, prefix: str = PREFIX) -> None:
         self._client = client
-        self._keys = Keys(prefix)
+        self._keys = KeyLayout(prefix)
         self._written: dict[bytes, bytes] | None = None
         self._fence_held = False
 

@@ -12,7 +12,7 @@ log = get_logger("overlay")
 _MESH = "published ports"  # the key of the mesh's problem, beside the networks' ids
 
 
-class Reports:
+class ProblemLog:
     """Remembers the last problem logged for each network."""
 
     def __init__(self) -> None:

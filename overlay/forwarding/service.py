@@ -24,7 +24,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState, Synced
 from pyswarm.overlay.forwarding.monitor import Monitor
 from pyswarm.overlay.forwarding.reconcile import NetworkOutcome, Reconciler
-from pyswarm.overlay.forwarding.reports import Reports
+from pyswarm.overlay.forwarding.reports import ProblemLog
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.linux.conntrack import delete_flows
 from pyswarm.overlay.mesh.reconcile import MeshOutcome
@@ -124,7 +124,7 @@ class Forwarding:
         #: something failed, or was changed since.
         self._followed: tuple[OverlayState, Endpoints] | None = None
         self._attached: dict[str, LocalNetwork] = {}
-        self._reports = Reports()
+        self._reports = ProblemLog()
         self._pace = Pace(
             debounce_s=_DEBOUNCE_S, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )

@@ -16,7 +16,7 @@ from pyswarm.common.services.port_families import MAX_IPV6_PORTS
 from pyswarm.overlay.etcd.model import OverlayState
 
 
-class Port(NamedTuple):
+class RelayPort(NamedTuple):
     """A published port."""
 
     protocol: str
@@ -29,21 +29,21 @@ class Port(NamedTuple):
 class RelayPlan(NamedTuple):
     """The relays to stop and to start, and the ports that get none because of the limit."""
 
-    stop: list[Port]
-    start: list[Port]
-    beyond_limit: list[Port]
+    stop: list[RelayPort]
+    start: list[RelayPort]
+    beyond_limit: list[RelayPort]
 
 
-def wanted_ports(state: OverlayState) -> frozenset[Port]:
+def wanted_ports(state: OverlayState) -> frozenset[RelayPort]:
     """Returns the ports that shall answer over IPv6."""
     ports = set()
     for service in state.services.values():
         for port in service.ipv6_ports or ():
-            ports.add(Port(port.protocol, port.published))
+            ports.add(RelayPort(port.protocol, port.published))
     return frozenset(ports)
 
 
-def plan_relays(*, wanted: Set[Port], in_mesh: Set[Port], running: Set[Port]) -> RelayPlan:
+def plan_relays(*, wanted: Set[RelayPort], in_mesh: Set[RelayPort], running: Set[RelayPort]) -> RelayPlan:
     """Returns the changes that lead from the ``running`` relays to the ``wanted`` ones."""
     missing = sorted((wanted & in_mesh) - running)
     room = max(0, MAX_IPV6_PORTS - len(running & wanted))

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from pyswarm.common.system.programs import find_program
 from pyswarm.common.text import one_line
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.ipv6.plan import Port
+from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.types.proxy import RELAY_UID
 
 #: Where relays connect to. The mesh forwards a published port at any address of the host. If its rules are ever
@@ -59,14 +59,14 @@ def host_has_ipv6() -> bool:
 class RelayProcesses:
     """The relays of the daemon with this run directory. ``on_crash`` is called when one ends by itself."""
 
-    def __init__(self, run_dir: Path, on_crash: Callable[[Port], None] = lambda _port: None) -> None:
+    def __init__(self, run_dir: Path, on_crash: Callable[[RelayPort], None] = lambda _port: None) -> None:
         self._directory = run_dir / _DIRECTORY
         self._on_crash = on_crash
-        self._relays: dict[Port, _Relay] = {}
-        self._stopping: set[Port] = set()
+        self._relays: dict[RelayPort, _Relay] = {}
+        self._stopping: set[RelayPort] = set()
 
     @property
-    def running(self) -> frozenset[Port]:
+    def running(self) -> frozenset[RelayPort]:
         """The ports that have a relay."""
         return frozenset(self._relays)
 
@@ -74,7 +74,7 @@ class RelayProcesses:
         """Finds the relays that an earlier daemon has started, and removes the files of those that have ended."""
         for path in self._directory.glob("*.pid"):
             protocol, _, number = path.stem.partition("-")
-            port = Port(protocol, int(number))
+            port = RelayPort(protocol, int(number))
             if port in self._relays:
                 continue
             if (pidfd := _open_owner(path)) is None:
@@ -87,7 +87,7 @@ class RelayProcesses:
         for port in self.running:
             self._unwatch(port)
 
-    async def start(self, port: Port) -> None:
+    async def start(self, port: RelayPort) -> None:
         """Starts a relay, and returns once it listens. Raises OverlayError with the reason why it does not."""
         command = _command(port)
         try:
@@ -102,7 +102,7 @@ class RelayProcesses:
         reason = one_line(report.removeprefix(b"1\n").decode(errors="replace"), _MAX_REASON_CHARS)
         raise OverlayError(f"{_PROGRAM} does not start: {reason or 'it gave no reason'}")
 
-    async def stop(self, ports: Iterable[Port]) -> None:
+    async def stop(self, ports: Iterable[RelayPort]) -> None:
         """Ends the relays of these ports with their connections, and returns once the ports are free."""
         relays = {port: self._relays[port] for port in ports if port in self._relays}
         self._stopping.update(relays)
@@ -118,10 +118,10 @@ class RelayProcesses:
         await self.stop(self.running)
         shutil.rmtree(self._directory, ignore_errors=True)
 
-    def _path(self, port: Port) -> Path:
+    def _path(self, port: RelayPort) -> Path:
         return self._directory / f"{port.protocol}-{port.number}.pid"
 
-    def _launch(self, port: Port, command: list[str]) -> subprocess.Popen[bytes]:
+    def _launch(self, port: RelayPort, command: list[str]) -> subprocess.Popen[bytes]:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         with self._path(port).open("wb") as pid_file:
             fcntl.flock(pid_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -137,17 +137,17 @@ class RelayProcesses:
         self._watch(port, os.pidfd_open(child.pid), child)
         return child
 
-    def _watch(self, port: Port, pidfd: int, child: subprocess.Popen[bytes] | None) -> None:
+    def _watch(self, port: RelayPort, pidfd: int, child: subprocess.Popen[bytes] | None) -> None:
         self._relays[port] = _Relay(pidfd, asyncio.Event(), child)
         asyncio.get_running_loop().add_reader(pidfd, self._note_end, port)
 
-    def _unwatch(self, port: Port) -> _Relay:
+    def _unwatch(self, port: RelayPort) -> _Relay:
         relay = self._relays.pop(port)
         asyncio.get_running_loop().remove_reader(relay.pidfd)
         os.close(relay.pidfd)
         return relay
 
-    def _note_end(self, port: Port) -> None:
+    def _note_end(self, port: RelayPort) -> None:
         relay = self._unwatch(port)
         if relay.child is not None:
             relay.child.poll()
@@ -159,7 +159,7 @@ class RelayProcesses:
             self._on_crash(port)
 
 
-def _command(port: Port) -> list[str]:
+def _command(port: RelayPort) -> list[str]:
     """Returns the command line of a relay, which keeps no privilege but that of binding a port below 1024. Every
     engine from 20.10 on has these options. Raises OverlayError if a program is missing."""
     program = shutil.which(_PROGRAM, path=_ENGINE_DIRECTORIES) or find_program(_PROGRAM)
@@ -176,7 +176,7 @@ def _command(port: Port) -> list[str]:
     ]
 
 
-def _require_free(port: Port) -> None:
+def _require_free(port: RelayPort) -> None:
     """Raises OverlayError if the port is in use. Spares a process at each retry during a conflict."""
     with socket.socket(socket.AF_INET6, _SOCKET_KINDS[port.protocol]) as trial:
         trial.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)

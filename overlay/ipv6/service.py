@@ -10,7 +10,7 @@ from pyswarm.common.services.port_families import MAX_IPV6_PORTS
 from pyswarm.common.text import abridged
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import OverlayState
-from pyswarm.overlay.ipv6.plan import Port, plan_relays, wanted_ports
+from pyswarm.overlay.ipv6.plan import RelayPort, plan_relays, wanted_ports
 from pyswarm.overlay.ipv6.process import RelayProcesses, host_has_ipv6
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.mesh import Publication
@@ -34,8 +34,8 @@ class Ipv6Relays:
         self._retries = TaskGroupOwner("ipv6-retries", on_failure)
         self._is_retry_due = False
         #: None before the first state is known, so that the relays of an earlier daemon stay.
-        self._wanted: frozenset[Port] | None = None
-        self._in_mesh: frozenset[Port] = frozenset()
+        self._wanted: frozenset[RelayPort] | None = None
+        self._in_mesh: frozenset[RelayPort] = frozenset()
         self._has_left = False
         #: A sentence for each reason why ports have no relay, as of the last pass.
         self.faults: tuple[str, ...] = ()
@@ -67,7 +67,7 @@ class Ipv6Relays:
 
     def follow_mesh(self, publications: Iterable[Publication]) -> None:
         """Takes the published ports that are in place in the mesh."""
-        in_mesh = frozenset(Port(port.protocol, port.published) for port in publications)
+        in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in publications)
         if in_mesh != self._in_mesh:
             self._in_mesh = in_mesh
             self._passes.wake()
@@ -82,7 +82,7 @@ class Ipv6Relays:
                 return
             plan = plan_relays(wanted=self._wanted, in_mesh=self._in_mesh, running=self._processes.running)
             await self._processes.stop(plan.stop)
-            failed: dict[str, list[Port]] = {}
+            failed: dict[str, list[RelayPort]] = {}
             if host_has_ipv6():
                 failed = await self._start_relays(plan.start)
                 if failed:
@@ -96,9 +96,9 @@ class Ipv6Relays:
                 log.warning("published ports do not answer over IPv6", reasons=faults)
             self.faults = faults
 
-    async def _start_relays(self, ports: Iterable[Port]) -> dict[str, list[Port]]:
+    async def _start_relays(self, ports: Iterable[RelayPort]) -> dict[str, list[RelayPort]]:
         """Returns the ports whose relays have not started, by the reason."""
-        failed: dict[str, list[Port]] = {}
+        failed: dict[str, list[RelayPort]] = {}
         for port in ports:
             try:
                 await self._processes.start(port)
@@ -106,7 +106,7 @@ class Ipv6Relays:
                 failed.setdefault(str(exc), []).append(port)
         return failed
 
-    def _restart_later(self, port: Port) -> None:
+    def _restart_later(self, port: RelayPort) -> None:
         log.debug("the IPv6 relay of a published port has ended", port=str(port))
         self._retry_later()
 

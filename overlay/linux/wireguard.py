@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable
 
 from pyswarm.overlay.linux.rtnetlink import Attrs, RouteSocket, addr_bytes, addr_text, attr, parse_attrs, request
-from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, Peer, PeerStatus
+from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, PeerStatus, WireguardPeer
 
 _NETLINK_GENERIC, _CONTROL, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 16, 3, 1, 2
 _GET_DEVICE, _SET_DEVICE = 0, 1
@@ -44,7 +44,7 @@ def kernel_has_wireguard() -> bool:
     return True
 
 
-class KernelDevice:
+class KernelWireguardDevice:
     """A WireGuard device in the network namespace of the calling thread."""
 
     def __init__(self, name: str) -> None:
@@ -90,7 +90,7 @@ def _key(key: str) -> bytes:
     return attr(_KEY, base64.b64decode(key))
 
 
-def _peer(peer: Peer) -> bytes:
+def _peer(peer: WireguardPeer) -> bytes:
     body = attr(_FLAGS, _U32.pack(_REPLACE_ALLOWED_IPS)) + attr(_KEEPALIVE, _U16.pack(peer.keepalive_s))
     if peer.endpoint is not None:
         body += attr(_ENDPOINT, _sockaddr(*peer.endpoint))
@@ -117,7 +117,7 @@ def _endpoint(sockaddr: bytes) -> Endpoint:
 def _status(parts: list[Attrs]) -> PeerStatus:
     first = parts[0]
     allowed = [ip for part in parts for ip in _items(part.get(_ALLOWED_IPS, b""))]
-    peer = Peer(
+    peer = WireguardPeer(
         _endpoint(first[_ENDPOINT]) if _ENDPOINT in first else None,
         tuple(f"{addr_text(ip[_ADDR])}/{_number(ip[_PREFIX_LENGTH])}" for ip in allowed),
         _number(first[_KEEPALIVE]),

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterable
 
 from pyswarm.overlay.linux.conntrack import delete_flows
-from pyswarm.overlay.mesh.stale import Scope, Targets, merged, scopes, search_of
+from pyswarm.overlay.mesh.stale import FlowScope, FlowTargets, merged, scopes, search_of
 from pyswarm.overlay.types.flows import FlowSearch
 from pyswarm.overlay.types.mesh import MeshRoute
 
@@ -18,9 +18,9 @@ class StaleFlows:
 
     def __init__(self, delete: Callable[[FlowSearch], None] = delete_flows) -> None:
         self._delete = delete
-        self._applied = self._current = Targets()
+        self._applied = self._current = FlowTargets()
         self._queue_lock, self._search_lock = threading.Lock(), threading.Lock()
-        self._queue: set[Scope] = set()
+        self._queue: set[FlowScope] = set()
         #: How many changes have queued searches, and for how many of them these have run.
         self._queued = self._done = 0
         #: The routes that are no longer wanted, each with the change that it waits for.
@@ -31,7 +31,7 @@ class StaleFlows:
         """Whether searches are queued or running."""
         return self._done < self._queued
 
-    def expect(self, targets: Targets) -> None:
+    def expect(self, targets: FlowTargets) -> None:
         """Takes the targets that the table is about to get, so that a running search spares their flows."""
         self._current = targets
 

@@ -18,8 +18,8 @@ from pyswarm.overlay.types.mesh import (
     DelPolicy,
     DelRoute,
     DelRule,
-    KernelDevice,
     KernelMesh,
+    MeshDeviceState,
     MeshOp,
     PutAddr,
     PutPolicy,
@@ -98,13 +98,13 @@ class MeshNetlink:
             settings=self.settings(),
         )
 
-    def read_device(self, link: VxlanLink | None) -> KernelDevice:
+    def read_device(self, link: VxlanLink | None) -> MeshDeviceState:
         """Returns a device with its addresses and entries."""
         if link is None:
-            return KernelDevice()
+            return MeshDeviceState()
         held = self._route.held_addresses(socket.AF_INET)
         addrs = frozenset(addr for index, addr, _ in held if index == link.index)
-        return KernelDevice(
+        return MeshDeviceState(
             link, addrs, self._entries.destinations(link.index), self._entries.neighbours(link.index)
         )
 

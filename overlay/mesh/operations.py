@@ -12,10 +12,10 @@ from pyswarm.overlay.types.mesh import (
     DelPolicy,
     DelRoute,
     DelRule,
-    KernelDevice,
     KernelMesh,
     Mesh,
     MeshDevice,
+    MeshDeviceState,
     MeshOp,
     MeshRoute,
     PutAddr,
@@ -81,7 +81,7 @@ def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tupl
 
 
 def plan_device(
-    name: str, want: MeshDevice, have: KernelDevice, transport: Transport
+    name: str, want: MeshDevice, have: MeshDeviceState, transport: Transport
 ) -> tuple[list[MeshOp], list[MeshOp]]:
     """Returns the operations on a device and its entries, before and after."""
     link = want.link
@@ -89,7 +89,7 @@ def plan_device(
         return [], [] if have.link is None else [DeleteLink(name)]
     create, finish = transport.plan_device(link.device, have.link)
     if create:
-        have = KernelDevice()
+        have = MeshDeviceState()
     before: list[MeshOp] = [*create, *([] if link.addr in have.addrs else [PutAddr(name, link.addr)]), *finish]
     before += [PutFdbSelf(name, mac, dst) for mac, dst in want.fdb.items() if have.fdb.get(mac) != dst]
     before += [

@@ -26,7 +26,7 @@ MAX_ADDRS = 8
 _Target = tuple[int, int, str, int]
 
 
-class Targets(NamedTuple):
+class FlowTargets(NamedTuple):
     """Where flows may go. ``egress_addrs`` has the address of each local task on the egress bridge by that on its
     network, ``udp_ports`` the UDP ports that have a ready task, and ``here`` the addresses of this host."""
 
@@ -37,7 +37,7 @@ class Targets(NamedTuple):
     here: Collection[str] = ()
 
 
-class Scope(NamedTuple):
+class FlowScope(NamedTuple):
     """The flows that one search looks at: those with one of the mesh's marks, or with none if ``mark`` is 0."""
 
     mark: int
@@ -45,13 +45,13 @@ class Scope(NamedTuple):
     routed_to: str | None = None
 
 
-def targets_of(mesh: Mesh, here: Collection[str] = ()) -> Targets:
+def targets_of(mesh: Mesh, here: Collection[str] = ()) -> FlowTargets:
     """Returns where flows may go with this mesh.
 
     TCP connections to a task that still runs may finish. UDP flows have no end, so a client that keeps its source
     port is forwarded to another task as soon as its own is not ready any more.
     """
-    return Targets(
+    return FlowTargets(
         published=frozenset(
             (_PROTOCOLS[p.protocol], p.published, addr, backend.port)
             for p in mesh.publications
@@ -66,25 +66,25 @@ def targets_of(mesh: Mesh, here: Collection[str] = ()) -> Targets:
     )
 
 
-def scopes(before: Targets, after: Targets, *, in_doubt: bool = False) -> set[Scope]:
+def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -> set[FlowScope]:
     """Returns where to search once ``after`` has replaced ``before``. ``in_doubt``: the table was not known, or
     was changed from outside, so that ports were not forwarded for a while; packets in transit at that moment may
     have got no further than to their mark."""
-    found = {Scope(names.ENTRY_MARK)} if in_doubt else set()
+    found = {FlowScope(names.ENTRY_MARK)} if in_doubt else set()
     lost = before.published - after.published
-    found |= {Scope(names.ENTRY_MARK, protocol, addr) for protocol, _, addr, _ in lost}
+    found |= {FlowScope(names.ENTRY_MARK, protocol, addr) for protocol, _, addr, _ in lost}
     if after.udp_ports if in_doubt else after.udp_ports - before.udp_ports:
-        found.add(Scope(0, IPPROTO_UDP))
+        found.add(FlowScope(0, IPPROTO_UDP))
     gone = (way for addr, way in before.egress_addrs.items() if after.egress_addrs.get(addr) != way)
-    return found | {Scope(names.ORIGIN_MARK, None, way) for way in gone}
+    return found | {FlowScope(names.ORIGIN_MARK, None, way) for way in gone}
 
 
-def merged(wanted: Collection[Scope]) -> list[Scope]:
+def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
     """Returns few scopes that cover all of these. Those of UDP come first, as its clients still send to a task
     that is about to stop."""
-    addrs: dict[Scope, list[Scope]] = {}
+    addrs: dict[FlowScope, list[FlowScope]] = {}
     for scope in wanted:
-        wide = Scope(scope.mark) if Scope(scope.mark) in wanted else Scope(scope.mark, scope.protocol)
+        wide = FlowScope(scope.mark) if FlowScope(scope.mark) in wanted else FlowScope(scope.mark, scope.protocol)
         addrs.setdefault(wide, []).append(scope)
     found = [
         scope
@@ -94,7 +94,7 @@ def merged(wanted: Collection[Scope]) -> list[Scope]:
     return sorted(found, key=lambda scope: scope.protocol != IPPROTO_UDP)
 
 
-def search_of(scope: Scope, current: Callable[[], Targets]) -> FlowSearch:
+def search_of(scope: FlowScope, current: Callable[[], FlowTargets]) -> FlowSearch:
     """Returns the search in a scope. Each flow is judged by the ``current`` targets, as tasks come and go while
     the search runs, and a new one may have the address of one that is gone."""
     mask = names.ENTRY_MARK if scope.mark == names.ENTRY_MARK else _BOTH_MARKS
@@ -102,20 +102,20 @@ def search_of(scope: Scope, current: Callable[[], Targets]) -> FlowSearch:
     return FlowSearch(lambda flow: judge(flow, current()), scope.protocol, scope.routed_to, scope.mark, mask)
 
 
-def is_stale(flow: Flow, targets: Targets) -> bool:
+def is_stale(flow: Flow, targets: FlowTargets) -> bool:
     """Whether a flow that this host forwarded to a task has lost its target."""
     target = flow.protocol, flow.sent_to_port, flow.routed_to, flow.routed_to_port
     is_kept = target in targets.published or target in targets.proxied
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
-def _was_forwarded_on(flow: Flow, targets: Targets) -> bool:
+def _was_forwarded_on(flow: Flow, targets: FlowTargets) -> bool:
     """Whether a flow came from another host to a local task that is gone. The next task may get its address."""
     is_kept = flow.routed_to in (flow.sent_to, targets.egress_addrs.get(flow.sent_to))
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
-def _was_missed(flow: Flow, targets: Targets) -> bool:
+def _was_missed(flow: Flow, targets: FlowTargets) -> bool:
     return was_not_forwarded(flow, targets.udp_ports, targets.here)
 
 

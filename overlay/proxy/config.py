@@ -15,7 +15,7 @@ from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import direct, grpc, hold, logins, options, uploads
 from pyswarm.overlay.proxy.log_format import log_lines, task_log_lines
 from pyswarm.overlay.proxy.names import ADMIN_SOCKET, CONFIG_FILE, HTTP_BIND, HTTPS_BIND, SOCKETS_DIR
-from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, digest, holding
+from pyswarm.overlay.proxy.state import ProxyBackend, ProxyState, ServerKey, digest, holding
 from pyswarm.overlay.proxy.wildcards import exclusions, with_inherited_paths
 from pyswarm.overlay.types.proxy import ProxyServer
 
@@ -235,7 +235,7 @@ def server_lines(key: ServerKey, server: ProxyServer) -> dict[str, str]:
     return dict(zip(server_refs(key), lines, strict=True))
 
 
-def _route(number: int, backend: Backend) -> str:
+def _route(number: int, backend: ProxyBackend) -> str:
     return f"{backend_name(number)}:{backend.service_name}"
 
 

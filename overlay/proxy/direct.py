@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from pyswarm.common.types import DomainOptions
-from pyswarm.overlay.proxy.state import Backend
+from pyswarm.overlay.proxy.state import ProxyBackend
 
 #: Maps a route to the number of its tasks, and ``ROUTE/INDEX`` to a task's server. The key is the route's whole
 #: value, so a route stops matching at the moment that it gets an option.
@@ -67,7 +67,7 @@ def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
     yield ".endif"
 
 
-def tasks_map(backends: Mapping[str, Backend]) -> dict[str, str]:
+def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
     """The entries of `TASKS_FILE`, for backends by their value in the map of routes."""
     entries = {}
     for route, backend in backends.items():

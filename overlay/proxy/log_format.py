@@ -43,7 +43,7 @@ _DETAILS_FORMAT = (
 _DETAILS = re.compile(r"(\d+) (\S+) (\S+) (\d+) (\S+) (\S+) (\S+) (\S+) (\S+) ?(\S*) ?(.*)", re.ASCII)
 
 
-class Connection(Enum):
+class TaskConnection(Enum):
     """Whether the proxy has connected to a task for a request."""
 
     MADE = auto()
@@ -52,13 +52,13 @@ class Connection(Enum):
     UNKNOWN = auto()
 
 
-class Summary(NamedTuple):
+class LoggedRequest(NamedTuple):
     """A request that has ended. ``service`` is empty if its domain is no service's."""
 
     service: str
     status: int
     duration_ms: int
-    connection: Connection = Connection.UNKNOWN
+    connection: TaskConnection = TaskConnection.UNKNOWN
 
 
 def log_lines(access_log: bool) -> tuple[str, ...]:
@@ -85,7 +85,7 @@ def task_log_lines(access_log: bool) -> tuple[str, ...]:
     return (f"http-after-response set-header {_SERVER_HEADER} %s unless {{ srv_name -m str {hold.SERVER} }}",)
 
 
-def parse_summary(text: bytes) -> Summary | None:
+def parse_summary(text: bytes) -> LoggedRequest | None:
     """Parses a line up to its tab; None for haproxy's other messages."""
     found = _SUMMARY.fullmatch(text)
     if found is None:
@@ -94,16 +94,16 @@ def parse_summary(text: bytes) -> Summary | None:
     if status <= 0 or state in _ABANDONED_STATES:
         status = ABANDONED
     connection = _connection(status, state, second_state)
-    return Summary(_given(found[1].decode()), status, max(int(found[3]), 0), connection)
+    return LoggedRequest(_given(found[1].decode()), status, max(int(found[3]), 0), connection)
 
 
-def _connection(status: int, state: bytes, second_state: bytes) -> Connection:
+def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnection:
     is_unconnected = state in _UNCONNECTED_STATES or second_state in _UNCONNECTED_STATES
     if is_unconnected and status == HTTPStatus.SERVICE_UNAVAILABLE:
-        return Connection.FAILED
+        return TaskConnection.FAILED
     if status == ABANDONED or status in _PROTECTION_STATUSES or state.startswith(_OWN_ANSWER_STATES):
-        return Connection.UNKNOWN
-    return Connection.MADE
+        return TaskConnection.UNKNOWN
+    return TaskConnection.MADE
 
 
 def access_entry(line: bytes) -> bytes:

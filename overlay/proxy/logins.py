@@ -15,7 +15,7 @@ ANSWER_TIMEOUT_S = 20
 MAX_CREDENTIALS_BYTES = 1024
 
 
-class Verdict(StrEnum):
+class LoginVerdict(StrEnum):
     """The daemon's answer to the line ``SECRET CLIENT CREDENTIALS``, which has the header in base64."""
 
     RIGHT = "right"
@@ -51,7 +51,7 @@ core.register_action("check_password", {{"http-req"}}, function(txn)
   end
   local secret = txn:get_var("txn.secret")
   local who = secret .. " " .. txn:get_var("txn.network")
-  local verdict = "{Verdict.BUSY}"
+  local verdict = "{LoginVerdict.BUSY}"
   if is_within(who, MAX_OF_CLIENT) and is_within(secret, MAX_OF_SECRET) then
     local question = who .. " " .. txn:get_var("txn.credentials") .. "\\n"
     verdict = ask(question)
@@ -61,7 +61,7 @@ core.register_action("check_password", {{"http-req"}}, function(txn)
       verdict = ask(question)
     end
   end
-  txn:set_var("txn.verdict", verdict or "{Verdict.UNKNOWN}")
+  txn:set_var("txn.verdict", verdict or "{LoginVerdict.UNKNOWN}")
 end)
 """
 
@@ -70,7 +70,7 @@ TABLE = "logins"
 TABLE_LINE = "stick-table type binary len 32 size 100k expire 24h"
 
 _PROTECTED = "{ var(txn.secret) -m found }"
-_IS_RIGHT = f"{{ var(txn.verdict) -m str {Verdict.RIGHT} }}"
+_IS_RIGHT = f"{{ var(txn.verdict) -m str {LoginVerdict.RIGHT} }}"
 _UNCHECKED = "{ var(txn.login) -m found } !{ var(txn.verdict) -m found }"
 #: They need ``txn.client``, ``txn.secret``, and in ``txn.users`` something that changes with the secret.
 LOGIN_RULES = (
@@ -79,14 +79,15 @@ LOGIN_RULES = (
     f" {{ req.fhdr_cnt(authorization) eq 1 }} {{ req.fhdr(authorization) -m len 1:{MAX_CREDENTIALS_BYTES} }}",
     "http-request set-var(txn.login) var(txn.users),concat(:,txn.credentials),sha2"
     " if { var(txn.credentials) -m found }",
-    f"http-request set-var(txn.verdict) str({Verdict.RIGHT}) if {{ var(txn.login),in_table({TABLE}) -m bool }}",
+    f"http-request set-var(txn.verdict) str({LoginVerdict.RIGHT})"
+    f" if {{ var(txn.login),in_table({TABLE}) -m bool }}",
     # A client with IPv6 has a whole network of addresses.
     f"http-request set-var(txn.network) var(txn.client),ipmask(32,64),hex if {_UNCHECKED}",
     f"http-request lua.check_password if {_UNCHECKED}",
     f"http-request track-sc2 var(txn.login) table {TABLE} if {_IS_RIGHT}",
     'http-request return status 401 content-type text/plain string "401 Unauthorized\\n"'
     """ hdr WWW-Authenticate 'Basic realm="%[var(txn.secret)]", charset="UTF-8"'"""
-    f" if {_PROTECTED} !{{ var(txn.login) -m found }} || {{ var(txn.verdict) -m str {Verdict.WRONG} }}",
-    f"http-request deny deny_status 429 if {{ var(txn.verdict) -m str {Verdict.BUSY} }}",
+    f" if {_PROTECTED} !{{ var(txn.login) -m found }} || {{ var(txn.verdict) -m str {LoginVerdict.WRONG} }}",
+    f"http-request deny deny_status 429 if {{ var(txn.verdict) -m str {LoginVerdict.BUSY} }}",
     f"http-request deny deny_status 503 if {_PROTECTED} !{_IS_RIGHT}",
 )

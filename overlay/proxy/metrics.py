@@ -12,7 +12,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 
 from pyswarm.common.types.usage import RequestCounts
-from pyswarm.overlay.proxy.log_format import ABANDONED, Connection, Summary
+from pyswarm.overlay.proxy.log_format import ABANDONED, LoggedRequest, TaskConnection
 
 _BUCKETS_MS = (5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10000)
 _BOUNDS = (*(str(bound_ms / 1000) for bound_ms in _BUCKETS_MS), "+Inf")
@@ -22,7 +22,7 @@ _KNOWN_CODES = frozenset({*HTTPStatus, ABANDONED})
 @dataclass
 class _Requests:
     codes: Counter[str] = field(default_factory=Counter)
-    connections: Counter[Connection] = field(default_factory=Counter)
+    connections: Counter[TaskConnection] = field(default_factory=Counter)
     buckets: list[int] = field(default_factory=lambda: [0] * len(_BOUNDS))
     total_ms: int = 0
 
@@ -38,7 +38,7 @@ class RequestMetrics(Collector):
         if collectors is not None:
             collectors.register(self)
 
-    def add(self, request: Summary, count: int) -> None:
+    def add(self, request: LoggedRequest, count: int) -> None:
         """Counts ``count`` equal requests."""
         # A task can respond with any three digits, and each would be a series.
         code = str(request.status) if request.status in _KNOWN_CODES else f"{request.status // 100}xx"
@@ -63,8 +63,8 @@ class RequestMetrics(Collector):
             name: RequestCounts(
                 total=service.codes.total(),
                 errors=sum(count for code, count in service.codes.items() if code[0] == "5"),
-                connected=service.connections[Connection.MADE],
-                unconnected=service.connections[Connection.FAILED],
+                connected=service.connections[TaskConnection.MADE],
+                unconnected=service.connections[TaskConnection.FAILED],
             )
             for name, service in self._services.items()
         }

@@ -10,7 +10,7 @@ from ipaddress import ip_network
 
 from pyswarm.overlay.proxy import hold
 from pyswarm.overlay.proxy.logins import LOGIN_RULES
-from pyswarm.overlay.proxy.state import Backend, digest
+from pyswarm.overlay.proxy.state import ProxyBackend, digest
 
 #: Has ``LIST:LENGTH:PREFIX`` for each allowed network, with the address in hexadecimal digits.
 ALLOWED_FILE = "allowed.map"
@@ -89,7 +89,7 @@ def task_rules() -> Iterator[str]:
     yield from (*_ALLOW, *LOGIN_RULES, *_STICKY)
 
 
-def route_options(backend: Backend, passwords: Mapping[str, Mapping[str, str]]) -> str:
+def route_options(backend: ProxyBackend, passwords: Mapping[str, Mapping[str, str]]) -> str:
     """The end of the backend's value in the map of routes."""
     options = backend.options
     fields = (
@@ -103,12 +103,12 @@ def route_options(backend: Backend, passwords: Mapping[str, Mapping[str, str]]) 
     return ":=" + "/".join(fields) if any(fields) else ""
 
 
-def allowed_map(backends: Iterable[Backend]) -> dict[str, str]:
+def allowed_map(backends: Iterable[ProxyBackend]) -> dict[str, str]:
     """The entries of `ALLOWED_FILE`."""
     return {key: _NONE for backend in backends for key in _allowed_keys(backend.options.allow)}
 
 
-def sticky_map(backends: Mapping[str, Backend]) -> dict[str, str]:
+def sticky_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
     """The entries of `STICKY_FILE`, for backends by their name."""
     return {
         f"{server.task_id}:{name}": server_name
@@ -118,7 +118,7 @@ def sticky_map(backends: Mapping[str, Backend]) -> dict[str, str]:
     }
 
 
-def protected_paths_map(backends: Iterable[Backend], routes: Mapping[str, str]) -> dict[str, str]:
+def protected_paths_map(backends: Iterable[ProxyBackend], routes: Mapping[str, str]) -> dict[str, str]:
     """The entries of `PROTECTED_PATHS_FILE`, from those of the map of routes."""
     protected = [domain for backend in backends if backend.options.is_protected for domain in backend.domains]
     names = {domain.name for domain in protected}

@@ -18,7 +18,7 @@ from functools import cache
 from pathlib import Path
 
 from pyswarm.overlay.errors import OverlayError
-from pyswarm.overlay.proxy.logins import ANSWER_TIMEOUT_S, PASSWORDS_SOCKET, Verdict
+from pyswarm.overlay.proxy.logins import ANSWER_TIMEOUT_S, PASSWORDS_SOCKET, LoginVerdict
 from pyswarm.overlay.proxy.state import digest
 from pyswarm.overlay.types.proxy import PROXY_UID
 
@@ -69,19 +69,19 @@ class PasswordChecker:
             self._server = None
             self._path.unlink(missing_ok=True)
 
-    async def check(self, secret_id: str, client: str, authorization: bytes) -> Verdict:
+    async def check(self, secret_id: str, client: str, authorization: bytes) -> LoginVerdict:
         """Checks the value of a request's header ``Authorization``."""
         if not (users := self.passwords.get(secret_id)):
-            return Verdict.UNKNOWN
+            return LoginVerdict.UNKNOWN
         if (credentials := _credentials(authorization)) is None:
-            return Verdict.WRONG
+            return LoginVerdict.WRONG
         user, password = credentials
         # An unknown user takes as long as a known one.
         hashed = users.get(user) or next(iter(users.values()))
         key = digest(repr((hashed, user, password)))
         own, shared = self._queues.get((secret_id, client), _Queue()), self._waiting[secret_id]
         if own.length >= MAX_OF_CLIENT or shared >= MAX_OF_SECRET:
-            return Verdict.BUSY
+            return LoginVerdict.BUSY
         self._waiting[secret_id] += 1
         try:
             async with asyncio.timeout(ANSWER_TIMEOUT_S), self._turn(secret_id, client):
@@ -89,10 +89,10 @@ class PasswordChecker:
                     matches = await self._compare(secret_id, password, hashed)
                     self._remember(key, matches)
         except TimeoutError:
-            return Verdict.BUSY
+            return LoginVerdict.BUSY
         finally:
             self._waiting -= Counter([secret_id])  # which drops a count of 0
-        return Verdict.RIGHT if matches and user in users else Verdict.WRONG
+        return LoginVerdict.RIGHT if matches and user in users else LoginVerdict.WRONG
 
     async def _compare(self, secret_id: str, password: bytes, hashed: str) -> bool:
         async with self._turn(secret_id):

@@ -7,7 +7,7 @@ import msgspec
 from pyswarm.common.domains.labels import is_wildcard
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.proxy import config, hold, words
-from pyswarm.overlay.proxy.state import Backend, ProxyState, ServerKey, Withdrawn, holding, server_name
+from pyswarm.overlay.proxy.state import ProxyBackend, ProxyState, ServerKey, Withdrawn, holding, server_name
 from pyswarm.overlay.proxy.wildcards import exclusions
 from pyswarm.overlay.types.proxy import ProxyRoute
 
@@ -19,7 +19,7 @@ DELETE_AFTER_S = 10.0
 STOP_HOLDING_AFTER_S = 120.0
 
 
-class Command(msgspec.Struct, frozen=True):
+class RuntimeCommand(msgspec.Struct, frozen=True):
     """A line for the runtime API. The answer must contain ``success``, or be empty if that is."""
 
     line: str
@@ -67,7 +67,7 @@ def needs_reload(present: ProxyState, desired: ProxyState) -> bool:
     return (settings, present.backend_count) != (desired.settings, desired.backend_count)
 
 
-def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> Iterator[Command]:
+def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> Iterator[RuntimeCommand]:
     """The commands for a change that needs no reload. All that is new comes before anything is taken away, so that
     each request in between finds a certificate, a route and a task."""
     yield from _add_servers(present, desired)
@@ -76,11 +76,11 @@ def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) 
     yield from _set_hold(holding(desired) - holding(present), "ready")
     yield from _set_hold(holding(present) - holding(desired), "maint")
     for key in newly_withdrawn(present, desired):
-        yield from (Command(f"set server {server} state maint") for server in config.server_refs(key))
+        yield from (RuntimeCommand(f"set server {server} state maint") for server in config.server_refs(key))
     for name in present.certificates.keys() - desired.certificates.keys():
         file = config.certificate_file(name)
-        yield Command(f"del ssl crt-list {config.CERTIFICATE_LIST} {file}", "deleted")
-        yield Command(f"del ssl cert {file}", "deleted")
+        yield RuntimeCommand(f"del ssl crt-list {config.CERTIFICATE_LIST} {file}", "deleted")
+        yield RuntimeCommand(f"del ssl cert {file}", "deleted")
 
 
 def newly_withdrawn(present: ProxyState, desired: ProxyState) -> list[ServerKey]:
@@ -118,19 +118,19 @@ def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
     return msgspec.structs.replace(state, withdrawn=withdrawn)
 
 
-def _backend(route: ProxyRoute, before: Backend | None, now_s: float) -> Backend:
+def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> ProxyBackend:
     servers = {server_name(server): server for server in route.servers if server.ready}
     until_s = None
     if before is not None and not servers and not route.scaled_to_zero:
         until_s = now_s + STOP_HOLDING_AFTER_S if before.servers else before.holds_until_s
     holds_until_s = until_s if until_s is not None and now_s < until_s else None
-    return Backend(
+    return ProxyBackend(
         route.service_id, route.service_name, route.domains, servers, holds_until_s, route.options, route.redirect
     )
 
 
 def _withdrawn(
-    present: ProxyState, backends: dict[int, Backend], task_ids: Collection[str], now_s: float
+    present: ProxyState, backends: dict[int, ProxyBackend], task_ids: Collection[str], now_s: float
 ) -> dict[int, dict[str, Withdrawn]]:
     known = {number: dict(servers) for number, servers in present.withdrawn.items()}
     for number, backend in present.backends.items():
@@ -146,7 +146,7 @@ def _withdrawn(
     return result
 
 
-def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[Command]:
+def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[RuntimeCommand]:
     for number, backend in desired.backends.items():
         serving = present.backends[number].servers if number in present.backends else {}
         for name, server in backend.servers.items():
@@ -154,31 +154,37 @@ def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[Command]:
                 continue
             if name not in present.withdrawn.get(number, {}):
                 for each, line in config.server_lines((number, name), server).items():
-                    yield Command(f"add server {each} {line}", "New server registered")
+                    yield RuntimeCommand(f"add server {each} {line}", "New server registered")
             *checked, backup = config.server_refs((number, name))
-            yield from (Command(f"enable health {each}") for each in checked)
-            yield from (Command(f"set server {each} state ready") for each in (*checked, backup))
+            yield from (RuntimeCommand(f"enable health {each}") for each in checked)
+            yield from (RuntimeCommand(f"set server {each} state ready") for each in (*checked, backup))
 
 
-def _set_hold(numbers: Collection[int], state: str) -> Iterator[Command]:
+def _set_hold(numbers: Collection[int], state: str) -> Iterator[RuntimeCommand]:
     for number in numbers:
-        yield Command(f"set server {config.backend_name(number)}/{hold.SERVER} state {state}")
+        yield RuntimeCommand(f"set server {config.backend_name(number)}/{hold.SERVER} state {state}")
 
 
-def _set_certificates(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> Iterator[Command]:
+def _set_certificates(
+    present: ProxyState, desired: ProxyState, pems: Mapping[str, str]
+) -> Iterator[RuntimeCommand]:
     for name, version in desired.certificates.items():
         if present.certificates.get(name) == version:
             continue
         file, is_new = config.certificate_file(name), name not in present.certificates
         if is_new:
-            yield Command(f"new ssl cert {file}", "New empty certificate store")
-        yield Command(f"set ssl cert {file}", "Transaction created", pems[name])
-        yield Command(f"commit ssl cert {file}", "Success!")
+            yield RuntimeCommand(f"new ssl cert {file}", "New empty certificate store")
+        yield RuntimeCommand(f"set ssl cert {file}", "Transaction created", pems[name])
+        yield RuntimeCommand(f"commit ssl cert {file}", "Success!")
         if is_new:
-            yield Command(f"add ssl crt-list {config.CERTIFICATE_LIST}", "Success!", config.certificate_line(name))
+            yield RuntimeCommand(
+                f"add ssl crt-list {config.CERTIFICATE_LIST}", "Success!", config.certificate_line(name)
+            )
 
 
-def _change_maps(present: dict[str, dict[str, str]], desired: dict[str, dict[str, str]]) -> Iterator[Command]:
+def _change_maps(
+    present: dict[str, dict[str, str]], desired: dict[str, dict[str, str]]
+) -> Iterator[RuntimeCommand]:
     # Keys that win come first and go last: in between, their requests would reach the service of another one.
     def precedence(key: str) -> tuple[bool, int]:
         return not is_wildcard(key), len(key)
@@ -188,7 +194,7 @@ def _change_maps(present: dict[str, dict[str, str]], desired: dict[str, dict[str
         for key in sorted(
             (key for key, value in entries.items() if had.get(key) != value), key=precedence, reverse=True
         ):
-            yield Command(f"{'set' if key in had else 'add'} map {file} {key} {entries[key]}")
+            yield RuntimeCommand(f"{'set' if key in had else 'add'} map {file} {key} {entries[key]}")
     for file in reversed(desired):
         for key in sorted(present[file].keys() - desired[file].keys(), key=precedence):
-            yield Command(f"del map {file} {key}")
+            yield RuntimeCommand(f"del map {file} {key}")

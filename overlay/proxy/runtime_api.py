@@ -27,7 +27,7 @@ class RuntimeApi:
         self._reader = reader
         self._writer = writer
 
-    async def run(self, command: plan.Command) -> None:
+    async def run(self, command: plan.RuntimeCommand) -> None:
         """Runs a command that must succeed."""
         answer = await self.ask(command.line, command.payload)
         if not (command.success in answer if command.success else not answer):

@@ -12,7 +12,7 @@ from pyswarm.overlay.types.proxy import ProxyServer
 RSA_MARK = "-rsa"
 
 
-class Backend(msgspec.Struct, frozen=True):
+class ProxyBackend(msgspec.Struct, frozen=True):
     """A service in one of haproxy's backends. ``servers`` are its ready tasks, by `server_name`. After the last
     of them has gone, new requests are held until ``holds_until_s``, a time of the monotonic clock."""
 
@@ -43,7 +43,7 @@ class ProxyState(msgspec.Struct, frozen=True):
 
     settings: ProxySettings
     backend_count: int = 0
-    backends: dict[int, Backend] = {}
+    backends: dict[int, ProxyBackend] = {}
     withdrawn: dict[int, dict[str, Withdrawn]] = {}
     certificates: dict[str, str] = {}
 

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from pyswarm.common.domains.labels import wildcard_of
 from pyswarm.common.types import Domain
-from pyswarm.overlay.proxy.state import RSA_MARK, Backend
+from pyswarm.overlay.proxy.state import RSA_MARK, ProxyBackend
 
 
-def with_inherited_paths(backends: dict[int, Backend]) -> dict[int, Backend]:
+def with_inherited_paths(backends: dict[int, ProxyBackend]) -> dict[int, ProxyBackend]:
     """Gives each exact name the paths of its wildcard that none of its own covers. So a request is routed by the
     entries of one name, and so are all spellings of a protected path."""
     exact: dict[str, dict[str, list[str]]] = {}
@@ -17,7 +17,7 @@ def with_inherited_paths(backends: dict[int, Backend]) -> dict[int, Backend]:
         if wildcard := wildcard_of(domain.name):
             exact.setdefault(wildcard, {}).setdefault(domain.name, []).append(f"{domain.path}/")
 
-    def extended(backend: Backend) -> Backend:
+    def extended(backend: ProxyBackend) -> ProxyBackend:
         inherited = [
             Domain(name, domain.path)
             for domain in backend.domains

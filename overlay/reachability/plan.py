@@ -41,7 +41,7 @@ class Uplink(msgspec.Struct, frozen=True):
     index: int
 
 
-class Probe(msgspec.Struct, frozen=True):
+class RouteProbe(msgspec.Struct, frozen=True):
     """How to find out which of ``hosts`` (data-path addresses) exchange a network's packets with this host.
 
     Both addresses are of the network, since switches and clouds filter by source and by destination. The other
@@ -69,12 +69,14 @@ def table_name(vni: int) -> str:
     return f"{TABLE_PREFIX}{vni}"
 
 
-def plan_probe(want: DesiredNetwork, entries: Entries, uplink: Uplink, mesh_index: int) -> Probe:
+def plan_probe(want: DesiredNetwork, entries: Entries, uplink: Uplink, mesh_index: int) -> RouteProbe:
     """Returns the probe of the hosts that have containers on the network."""
     subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
     source = next(str(addr) for addr in (subnet[-2], subnet[1]) if str(addr) != gateway)
     hosts = frozenset(host for host in entries.fdb.values() if is_ipv4(host))
-    return Probe(uplink.name, source, gateway, _FIRST_PROBE_PORT + mesh_index, want.vxlan.port, want.mtu, hosts)
+    return RouteProbe(
+        uplink.name, source, gateway, _FIRST_PROBE_PORT + mesh_index, want.vxlan.port, want.mtu, hosts
+    )
 
 
 def routed_table(

@@ -10,13 +10,13 @@ from contextlib import ExitStack, suppress
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.arp import ETH_P_ALL, narrow
-from pyswarm.overlay.reachability.plan import HEADERS_BYTES, Probe
+from pyswarm.overlay.reachability.plan import HEADERS_BYTES, RouteProbe
 
 _TRIES = 3
 _TOKEN_BYTES = 16
 
 
-def answering(probes: Sequence[Probe], timeout_s: float) -> dict[Probe, frozenset[str]]:
+def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe, frozenset[str]]:
     """Probes all hosts of all networks at once, and up to three times within ``timeout_s``; returns the hosts that
     answered each probe that has any. Raises OverlayError when nothing can be sent at all."""
     try:
@@ -34,7 +34,7 @@ def answering(probes: Sequence[Probe], timeout_s: float) -> dict[Probe, frozense
 class _Round:
     """One network's probes. Its sockets are its own, so that the packets of many networks fill no buffer."""
 
-    def __init__(self, probe: Probe, sockets: ExitStack) -> None:
+    def __init__(self, probe: RouteProbe, sockets: ExitStack) -> None:
         self.probe = probe
         #: The hosts that have not answered, by their tokens.
         self.waiting = {os.urandom(_TOKEN_BYTES): host for host in probe.hosts}

@@ -8,7 +8,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Finding, NetworkTransport
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.etcd.model import NodeEntry, OverlayState
-from pyswarm.overlay.reachability.plan import Probe
+from pyswarm.overlay.reachability.plan import RouteProbe
 from pyswarm.overlay.reachability.probe import answering
 from pyswarm.overlay.reachability.tables import NetworkRoutes
 from pyswarm.overlay.types.findings import FAILED
@@ -98,7 +98,7 @@ class Reachability:
         probed = [(network, routes, probe) for network, routes in networks if (probe := routes.probe) is not None]
         if not probed:
             return False
-        answers: dict[Probe, frozenset[str]] = {}
+        answers: dict[RouteProbe, frozenset[str]] = {}
         try:
             # One thread for all, as a host behind a router makes each round last its timeout.
             answers = await asyncio.to_thread(answering, [probe for _, _, probe in probed], _TIMEOUT_S)

@@ -15,7 +15,7 @@ from pyswarm.overlay.reachability.plan import (
     FAMILY,
     ROUTES,
     TABLE_PREFIX,
-    Probe,
+    RouteProbe,
     Uplink,
     plan_probe,
     routed_table,
@@ -35,7 +35,7 @@ class NetworkRoutes:
         #: The data-path addresses of the hosts to which packets are routed.
         self.direct = adopted or frozenset()
         #: None while the table is not in place; then ``error`` may say why.
-        self.probe: Probe | None = None
+        self.probe: RouteProbe | None = None
         self.error = ""
 
 

@@ -18,8 +18,8 @@ from pyswarm.overlay.mesh.operations import plan_device
 from pyswarm.overlay.transport.base import Transport
 from pyswarm.overlay.types.mesh import (
     DelRule,
-    KernelDevice,
     MeshDevice,
+    MeshDeviceState,
     MeshLink,
     MeshOp,
     MeshRoute,
@@ -112,7 +112,7 @@ def _table(addr: str, callers: list[str]) -> NftTable:
 
 def plan_path(
     want: ReplicationPath,
-    device: KernelDevice,
+    device: MeshDeviceState,
     rules: tuple[MeshRule, ...],
     routes: tuple[MeshRoute, ...],
     transport: Transport,

@@ -53,7 +53,7 @@ class Ifb(msgspec.Struct, frozen=True):
     rate: int
 
 
-class Veth(msgspec.Struct, frozen=True):
+class ShapedVeth(msgspec.Struct, frozen=True):
     """The host's end of a container's interface. ``redirects`` maps each direction to the index of the device to
     which it is redirected, 0 if there is none."""
 
@@ -113,7 +113,11 @@ def bucket(bps: int) -> TokenBucket:
 
 
 def plan_task(
-    task_id: str, limits: BandwidthLimits, space: ContainerNetns, veths: Iterable[Veth], ifbs: Mapping[str, Ifb]
+    task_id: str,
+    limits: BandwidthLimits,
+    space: ContainerNetns,
+    veths: Iterable[ShapedVeth],
+    ifbs: Mapping[str, Ifb],
 ) -> list[ShapingOp]:
     """Returns the operations that a task's limits still need."""
     ops: list[ShapingOp] = []

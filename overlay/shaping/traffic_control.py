@@ -27,8 +27,8 @@ from pyswarm.overlay.shaping.plan import (
     MakeIfb,
     RedirectVeth,
     RemoveIfb,
+    ShapedVeth,
     ShapingOp,
-    Veth,
 )
 
 _PARENTS = {IN: 0xFFFFFFF3, OUT: 0xFFFFFFF2}  # clsact: what leaves the host's end is what the container receives
@@ -84,7 +84,7 @@ class Shaper:
             found[name] = Ifb(name, index, alias, up, rates.get(index, 0))
         return found
 
-    def veths(self, space: ContainerNetns) -> list[Veth]:
+    def veths(self, space: ContainerNetns) -> list[ShapedVeth]:
         """Returns the host's ends of a container's interfaces; none when the container is gone."""
         try:
             known = self._ipr.get_netnsid(pid=space.pid)
@@ -95,7 +95,7 @@ class Shaper:
         nsid = known["nsid"] if known is not None else None
         if nsid in (None, _NOT_A_NAMESPACE) or space_of(space.pid) != space:
             return []
-        return [Veth(index, self._redirects(index)) for index, there in self._veths if there == nsid]
+        return [ShapedVeth(index, self._redirects(index)) for index, there in self._veths if there == nsid]
 
     def _redirects(self, index: int) -> dict[str, int]:
         if index not in self._clsact:

@@ -115,7 +115,7 @@ class Mesh(MeshDevice, frozen=True):
     proxy_routes: tuple[ProxyRoute, ...] = ()
 
 
-class KernelDevice(msgspec.Struct, frozen=True):
+class MeshDeviceState(msgspec.Struct, frozen=True):
     """What the kernel has of a device of the mesh."""
 
     link: VxlanLink | None = None
@@ -124,11 +124,11 @@ class KernelDevice(msgspec.Struct, frozen=True):
     neighbours: dict[str, str] = {}
 
 
-class KernelMesh(KernelDevice, frozen=True):
+class KernelMesh(MeshDeviceState, frozen=True):
     """What the kernel has of the mesh: the clear device, and the rest. ``settings`` are the relevant ones of the
     mesh's devices, of the egress bridges, and of all devices: (device, name) -> value."""
 
-    encrypted: KernelDevice = KernelDevice()
+    encrypted: MeshDeviceState = MeshDeviceState()
     rules: tuple[MeshRule, ...] = ()
     routes: tuple[MeshRoute, ...] = ()
     policies: frozenset[BlockPolicy] = frozenset()

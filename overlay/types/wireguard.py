@@ -23,7 +23,7 @@ def relayed_addr(relay_index: int, mesh_index: int) -> str:
     return str(_RELAYED_SUBNETS[relay_index * TUNNEL_SUBNET.num_addresses + mesh_index])
 
 
-class Peer(msgspec.Struct, frozen=True):
+class WireguardPeer(msgspec.Struct, frozen=True):
     """Another host. Without an ``endpoint``, the device keeps the one that it has or learns."""
 
     endpoint: Endpoint | None
@@ -34,7 +34,7 @@ class Peer(msgspec.Struct, frozen=True):
 class PeerStatus(msgspec.Struct, frozen=True):
     """A peer as the device has it. ``handshake_at_s`` counts from the epoch, and is 0 before the first."""
 
-    peer: Peer
+    peer: WireguardPeer
     handshake_at_s: int = 0
     received_bytes: int = 0
     sent_bytes: int = 0
@@ -54,7 +54,7 @@ class DeviceChange(msgspec.Struct, frozen=True):
     private_key: bytes = b""
     port: int = 0
     remove: tuple[str, ...] = ()
-    put: dict[str, Peer] = {}
+    put: dict[str, WireguardPeer] = {}
 
     def __repr__(self) -> str:
         """Leaves out the private key."""

@@ -18,7 +18,7 @@ T = TypeVar("T")
 NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
 
 
-class Client(msgspec.Struct):
+class ClientContainer(msgspec.Struct):
     """A container. ``known``: ``have`` is what its table holds (None: it has no table); ``quiet_at``: see
     ``Namespace.forget_stale``; ``stale``: virtual IPs, and addresses of ended tasks, whose flows could not be
     forgotten yet; ``away``: the tasks of lost hosts that have been put there."""
@@ -60,13 +60,13 @@ class PairCache(Generic[T]):
         return self._found[key][2]
 
 
-class Job(msgspec.Struct):
+class TableJob(msgspec.Struct):
     """One container's turn: what is to be done, and the result. ``recreated``: its table is new; ``withdrawn``:
     its virtual IPs that have lost a task; ``lost``: addresses of such tasks that have ended; ``doubts``: see
     `VipService`."""
 
     client_id: str
-    client: Client
+    client: ClientContainer
     want: VipTable
     doubts: int
     namespace: Namespace | None = None
@@ -82,7 +82,7 @@ class Job(msgspec.Struct):
 
 
 def carry_out(
-    batch: Sequence[Job], there: frozenset[str], closing: ExitStack, settle: Callable[[str], None]
+    batch: Sequence[TableJob], there: frozenset[str], closing: ExitStack, settle: Callable[[str], None]
 ) -> None:
     """Changes every table of a batch, then forgets the flows that the changes make stale. Runs in the worker
     thread. ``there`` are the addresses of all tasks that run or are ending; ``settle`` waits for what is being
@@ -113,7 +113,7 @@ def carry_out(
 
 
 def _bring(
-    job: Job,
+    job: TableJob,
     changes: VipMessages,
     losses: PairCache[tuple[frozenset[str], frozenset[str]]],
     closing: ExitStack,
@@ -135,7 +135,7 @@ def _bring(
         job.have = job.want
 
 
-def _forget_flows(job: Job, closing: ExitStack) -> None:
+def _forget_flows(job: TableJob, closing: ExitStack) -> None:
     if job.namespace is None or job.error:
         return
     if job.recreated:

@@ -31,7 +31,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState
-from pyswarm.overlay.index import Index
+from pyswarm.overlay.index import TermIndex
 from pyswarm.overlay.types.addresses import is_ipv4
 from pyswarm.overlay.types.flows import Flow
 
@@ -51,7 +51,7 @@ class ReadyTasks:
     when they change."""
 
     def __init__(self) -> None:
-        self._endpoints = Index[EndpointKey, EndpointEntry, tuple[str, str]](
+        self._endpoints = TermIndex[EndpointKey, EndpointEntry, tuple[str, str]](
             lambda endpoint: [(endpoint.service_id, endpoint.network_id)] if endpoint.ready else []
         )
         self._addrs: dict[tuple[str, str], tuple[str, ...]] = {}

@@ -28,7 +28,7 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState,
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
-from pyswarm.overlay.vips.batch import NO_FLOWS, Client, Job, PairCache, carry_out
+from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, carry_out
 from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
@@ -81,7 +81,7 @@ class VipService:
         self._pace = Pace(
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
-        self._clients: dict[str, Client] = {}
+        self._clients: dict[str, ClientContainer] = {}
         #: The containers that the next pass looks at. One stays here until its table is in order.
         self._due: set[str] = set()
         #: The sets of networks whose containers' tables lack further tasks, and nothing else.
@@ -136,7 +136,7 @@ class VipService:
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
         """Registers a container of this host on these networks; ``pid`` is one of its processes, 0 before it
         runs."""
-        wanted = Client(frozenset(addrs), frozenset(network_ids), pid)
+        wanted = ClientContainer(frozenset(addrs), frozenset(network_ids), pid)
         known = self._clients.get(client_id)
         if known is not None and (known.addrs, known.networks) == (wanted.addrs, wanted.networks):
             if known.pid == pid:
@@ -288,9 +288,9 @@ class VipService:
     def _clients_on(self, network_sets: set[frozenset[str]]) -> set[str]:
         return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
 
-    def _jobs(self) -> list[Job]:
+    def _jobs(self) -> list[TableJob]:
         """Returns the work for the containers that are due. Those that need none are no longer due."""
-        jobs: list[Job] = []
+        jobs: list[TableJob] = []
         is_same = PairCache(operator.eq)
         for client_id in sorted(self._due):
             client = self._clients[client_id]
@@ -301,7 +301,7 @@ class VipService:
                 self._due.remove(client_id)
                 self._on_loaded(client_id)
             else:
-                jobs.append(Job(client_id, client, want, self._doubts))
+                jobs.append(TableJob(client_id, client, want, self._doubts))
         # Containers without a table come first, as their names wait for it.
         return sorted(jobs, key=lambda job: job.client.have is not None)
 
@@ -327,12 +327,12 @@ class VipService:
             self._due.add(client_id)
             self._passes.wake()
 
-    async def _in_thread(self, batch: Sequence[Job], there: frozenset[str]) -> None:
+    async def _in_thread(self, batch: Sequence[TableJob], there: frozenset[str]) -> None:
         """Carries out a batch. Returns once it is in effect, while the thread still closes the sockets."""
         closing = ExitStack()
         await self._thread.run(lambda: carry_out(batch, there, closing, self._starts.settle), closing.close)
 
-    def _take(self, job: Job) -> None:
+    def _take(self, job: TableJob) -> None:
         client = job.client
         if (job.error and not client.complaint) or (job.flows_error and client.stale == NO_FLOWS):
             # What fails for the first time shall not wait as long as what keeps failing.

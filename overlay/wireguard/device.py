@@ -15,7 +15,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux import tunnel
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.settings import read_setting, write_setting
-from pyswarm.overlay.linux.wireguard import KernelDevice, kernel_has_wireguard
+from pyswarm.overlay.linux.wireguard import KernelWireguardDevice, kernel_has_wireguard
 from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus
 from pyswarm.overlay.wireguard.uapi import UapiDevice
 
@@ -95,8 +95,8 @@ class Device:
         tunnel.remove_namespace(self.namespace, self.name)
         self._uapi.path.unlink(missing_ok=True)
 
-    def _client(self) -> KernelDevice | UapiDevice:
-        return KernelDevice(self.name) if self.pid is None else self._uapi
+    def _client(self) -> KernelWireguardDevice | UapiDevice:
+        return KernelWireguardDevice(self.name) if self.pid is None else self._uapi
 
     def _start_process(self) -> int:
         """Starts wireguard-go in the host's namespace, where its UDP socket stays, and moves its TUN device.

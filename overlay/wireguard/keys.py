@@ -20,7 +20,7 @@ def public_key(private_key: bytes) -> str:
     return base64.b64encode(public.public_bytes_raw()).decode()
 
 
-class Keys:
+class WireguardKeys:
     """The newest key, and the earlier ones until the swarm knows the newest. Blocking; raises OSError."""
 
     def __init__(self, path: Path) -> None:

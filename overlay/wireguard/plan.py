@@ -7,7 +7,7 @@ import msgspec
 from pyswarm.common.network.wireguard import PUBLIC_KEY
 from pyswarm.overlay.etcd.model import NodeEntry
 from pyswarm.overlay.types.addresses import normal_host
-from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, Peer, PeerStatus, tunnel_addr
+from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, PeerStatus, WireguardPeer, tunnel_addr
 from pyswarm.overlay.wireguard import relay
 
 #: Keeps a session open to every peer, and a router's mapping for it.
@@ -22,7 +22,7 @@ class Tunnel(msgspec.Struct, frozen=True):
 
     public_key: str
     addrs: frozenset[str]
-    peers: dict[str, Peer]
+    peers: dict[str, WireguardPeer]
     #: Whether this host forwards packets between its peers.
     is_relay: bool = False
 
@@ -40,7 +40,7 @@ def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: 
             host = normal_host(relay.endpoint_addr(own, node), underlay_addr)
             endpoint = None if host is None else (host, port)
             allowed_ips = (f"{tunnel_addr(node.mesh_index)}/32", *relay.allowed_ips(own, node, relays))
-            peers[key] = Peer(endpoint, allowed_ips, KEEPALIVE_S)
+            peers[key] = WireguardPeer(endpoint, allowed_ips, KEEPALIVE_S)
     addr = f"{tunnel_addr(own.mesh_index)}/{TUNNEL_SUBNET.prefixlen}"
     addrs = frozenset({addr, *relay.interface_addrs(own, relays)})
     return Tunnel(own.wireguard_key, addrs, peers, own.mesh_index in relays)
@@ -52,8 +52,8 @@ def is_connected(status: PeerStatus, now_s: float) -> bool:
 
 
 def plan_peers(
-    want: Mapping[str, Peer], before: Mapping[str, Peer], have: DeviceStatus, now_s: float
-) -> tuple[tuple[str, ...], dict[str, Peer]]:
+    want: Mapping[str, WireguardPeer], before: Mapping[str, WireguardPeer], have: DeviceStatus, now_s: float
+) -> tuple[tuple[str, ...], dict[str, WireguardPeer]]:
     """Returns the peers to remove and those to put. ``before`` is what the last pass wanted.
 
     WireGuard follows a peer to the address that its packets come from. That is undone only if the desired endpoint
@@ -78,7 +78,7 @@ def plan_peers(
     return remove, put
 
 
-def has_rotated(want: Mapping[str, Peer], before: Mapping[str, Peer]) -> bool:
+def has_rotated(want: Mapping[str, WireguardPeer], before: Mapping[str, WireguardPeer]) -> bool:
     """Whether a peer has another key than before."""
     gone = {ip for key in before.keys() - want.keys() for ip in before[key].allowed_ips}
     return any(ip in gone for key in want.keys() - before.keys() for ip in want[key].allowed_ips)

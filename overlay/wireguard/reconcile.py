@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.linux.tunnel import ensure_namespace
-from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Peer
+from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, WireguardPeer
 from pyswarm.overlay.wireguard.device import Device
-from pyswarm.overlay.wireguard.keys import Keys, public_key
+from pyswarm.overlay.wireguard.keys import WireguardKeys, public_key
 from pyswarm.overlay.wireguard.plan import Tunnel, plan_peers
 
 
@@ -25,14 +25,14 @@ class TunnelReconciler:
         self._device = device
         self._port = port
         #: The peers that the last pass wanted.
-        self.peers: dict[str, Peer] = {}
+        self.peers: dict[str, WireguardPeer] = {}
         self._public_key = ""
 
     def ensure_namespace(self) -> bool:
         """Returns whether the namespace had to be made. Raises OSError."""
         return ensure_namespace(self._device.namespace)
 
-    def run(self, want: Tunnel | None, keys: Keys, mtu: int, now_s: float) -> TunnelOutcome:
+    def run(self, want: Tunnel | None, keys: WireguardKeys, mtu: int, now_s: float) -> TunnelOutcome:
         """Brings the device to ``want``. With None it keeps its configuration, also if it has to be recreated.
         Raises OSError and OverlayError."""
         made = self._device.ensure()

@@ -21,7 +21,7 @@ from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.wireguard import DeviceStatus
 from pyswarm.overlay.wireguard.device import Device, why_unavailable
-from pyswarm.overlay.wireguard.keys import Keys
+from pyswarm.overlay.wireguard.keys import WireguardKeys
 from pyswarm.overlay.wireguard.metrics import TunnelMetrics
 from pyswarm.overlay.wireguard.plan import Tunnel, desired_tunnel, has_rotated
 from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
@@ -82,7 +82,7 @@ class WireGuard:
         self._thread = KernelThread("overlay-wireguard")
         self._loop = PassLoop("wireguard", self._pass, on_failure)
         self._tasks = TaskGroupOwner("wireguard", on_failure)
-        self._keys: Keys | None = None
+        self._keys: WireguardKeys | None = None
         self._state: OverlayState | None = None
         self._attached: set[str] = set()
         self._mtu = 0
@@ -167,7 +167,7 @@ class WireGuard:
             self._report("", reason)
             return
         try:
-            self._keys = await self._thread.run(lambda: Keys(self._key_file))
+            self._keys = await self._thread.run(lambda: WireguardKeys(self._key_file))
         except OSError as exc:
             self._report("", f"cannot store a key in {self._key_file}: {exc.strerror}")
         else:

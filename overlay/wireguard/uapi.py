@@ -6,7 +6,7 @@ import socket
 import struct
 from pathlib import Path
 
-from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, Peer, PeerStatus
+from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Endpoint, PeerStatus, WireguardPeer
 from pyswarm.overlay.wireguard.keys import public_key
 
 _SOCKETS = Path("/var/run/wireguard")
@@ -91,7 +91,7 @@ class UapiDevice:
 
 
 def _status(fields: dict[str, str]) -> PeerStatus:
-    peer = Peer(
+    peer = WireguardPeer(
         _endpoint(fields["endpoint"]) if "endpoint" in fields else None,
         tuple(fields["allowed_ips"].split()),
         int(fields["persistent_keepalive_interval"]),

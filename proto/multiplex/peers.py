@@ -45,7 +45,7 @@ class Charges:
             self._bytes[method] = max(size, known - known // 16)
 
 
-class Stream(Protocol):
+class PeerStream(Protocol):
     """A stream, as far as ``Peer`` needs it."""
 
     @property
@@ -59,7 +59,7 @@ class Stream(Protocol):
         """Starts the next call."""
 
 
-class Peer:
+class PeerStreams:
     """All streams of one node."""
 
     def __init__(self) -> None:
@@ -67,18 +67,18 @@ class Peer:
         self.queued_bytes = 0
         #: The charges for running calls and unread answers.
         self.charged_bytes = 0
-        self._streams: deque[Stream] = deque()
+        self._streams: deque[PeerStream] = deque()
         self._turn_is_due = False
         self._changed = asyncio.Event()
 
-    def open(self, stream: Stream) -> bool:
+    def open(self, stream: PeerStream) -> bool:
         """Adds a stream; returns False if the node has too many."""
         if len(self._streams) >= MAX_STREAMS:
             return False
         self._streams.append(stream)
         return True
 
-    def close(self, stream: Stream) -> bool:
+    def close(self, stream: PeerStream) -> bool:
         """Removes a stream; returns whether it was the last."""
         self._streams.remove(stream)
         self.changed()

@@ -15,7 +15,7 @@ from pyswarm.common.security import tls
 from pyswarm.common.security.tls import PeerIdentity, peer_identity
 from pyswarm.proto.errors import ERROR_KEY, abort_with
 from pyswarm.proto.multiplex import ACCEPTED_KEY, MAX_MESSAGE_BYTES
-from pyswarm.proto.multiplex.peers import MAX_IN_FLIGHT, MAX_STREAMS, Charges, Peer
+from pyswarm.proto.multiplex.peers import MAX_IN_FLIGHT, MAX_STREAMS, Charges, PeerStreams
 from pyswarm.proto.v1 import calls_pb2 as pb
 
 log = get_logger("rpc")
@@ -110,7 +110,7 @@ class _ActiveCall:
 class _Session:
     """One stream of a client."""
 
-    def __init__(self, serves: "CallServer", peer: PeerIdentity, shared: Peer, context: Any) -> None:
+    def __init__(self, serves: "CallServer", peer: PeerIdentity, shared: PeerStreams, context: Any) -> None:
         self._serves = serves
         self._context = context
         self._peer = peer
@@ -312,7 +312,7 @@ class CallServer:
         self.charges = Charges(methods)
         self._sessions: set[_Session] = set()
         #: By node id.
-        self._peers: dict[str, Peer] = {}
+        self._peers: dict[str, PeerStreams] = {}
 
     def close(self) -> None:
         """Prepares to stop: tells clients to send their further calls elsewhere."""
@@ -323,7 +323,7 @@ class CallServer:
         """Serves a stream, as the body of its method."""
         try:
             peer = peer_identity(context)
-            shared = self._peers.setdefault(peer.node_id, Peer())
+            shared = self._peers.setdefault(peer.node_id, PeerStreams())
             session = _Session(self, peer, shared, context)
             if not shared.open(session):
                 raise Unavailable(f"node {peer.node_id} has {MAX_STREAMS} streams for its calls open already")

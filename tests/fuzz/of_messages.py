@@ -15,7 +15,7 @@ from pyswarm.manager.tasks.dispatcher import wire
 from pyswarm.manager.tasks.images.supply import configured, described
 from pyswarm.overlay.dns import messages as dns
 from pyswarm.overlay.dns.answers import Answer
-from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.proto.v1 import dispatcher_pb2
 
 RAFT = [
@@ -73,7 +73,7 @@ def answer_question(packet: bytes) -> None:
 
 def take_map(data: bytes) -> None:
     """Values in etcd, under each kind of key."""
-    keys = Keys()
+    keys = KeyLayout()
     mirror = Mirror(keys)
     for name in (
         b"nodes/n1",

@@ -12,7 +12,7 @@ from pyswarm.common.types import Secret, SecretSpec
 from pyswarm.common.types.notify import check_url
 from pyswarm.common.types.zone import ZoneSpec
 from pyswarm.manager.monitoring.notify.child import carry_out
-from pyswarm.manager.monitoring.notify.protocol import Order
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder
 from pyswarm.manager.resources.zones.credentials import read_credentials
 from pyswarm.manager.resources.zones.settings import request_for
 
@@ -58,7 +58,7 @@ def check_notification_url(data: bytes) -> None:
     """Checks a URL as ``notify add`` does."""
     url = data.decode(errors="replace")
     check_url("ops", url)
-    assert PASSWORD not in carry_out(Order("check", url)).error
+    assert PASSWORD not in carry_out(DeliveryOrder("check", url)).error
 
 
 TARGETS: dict[str, Target] = {

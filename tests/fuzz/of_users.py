@@ -18,7 +18,7 @@ from pyswarm.cli.composefile.project.model import ProjectOptions
 from pyswarm.cli.composefile.project.printing import as_json_text, as_yaml_text
 from pyswarm.cli.composefile.stack import support
 from pyswarm.cli.composefile.stack.load import load
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.shared.errors import CliError
@@ -115,7 +115,7 @@ def read_variables(data: bytes) -> None:
     """An env file of Compose."""
     path = scratch(os.getpid())
     path.write_bytes(data)
-    files = EnvFiles(compose_files.ENVIRONMENT, Budget())
+    files = EnvFiles(compose_files.ENVIRONMENT, SizeBudget())
     files.read(str(path))
     "".join(files.variables.values()).encode()
 

@@ -16,16 +16,23 @@ from support.sized_volumes import volume_store
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores import rest
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.common.types.backup import Backup, BackupOrder, BackupSetOrder, BackupSetResult, ReadOrder, Snapshot
+from pyswarm.common.types.backup import (
+    Backup,
+    BackupOrder,
+    BackupSetOrder,
+    BackupSetResult,
+    ReadOrder,
+    ResticSnapshot,
+)
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
-from pyswarm.common.types.operation import JobOrder, JobStatus
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 
 pytestmark = pytest.mark.long
 
@@ -42,7 +49,7 @@ class Host:
         pauses = EnginePauses(EngineClient(f"unix://{directory}/no-engine"), directory / "pauses")
         repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
         self.jobs = Jobs(clock, lambda: identity)
-        self.sources = Sources(volumes, pauses, clock)
+        self.sources = BackupSources(volumes, pauses, clock)
         BackupJobs(volumes, self.sources, repositories, lambda: identity).register(self.jobs)
 
     @property
@@ -50,14 +57,14 @@ class Host:
         access = RepositoryAccess.APPEND
         return RepositoryGrant(repository=self.repository, node_id=self._node_id, access=access, password="secret")
 
-    async def run(self, action: str, body: msgspec.Struct) -> JobStatus:
+    async def run(self, action: str, body: msgspec.Struct) -> NodeJobStatus:
         self._sequence += 1
         order = JobOrder(key="op", sequence=self._sequence, action=action, body=msgspec.msgpack.encode(body))
         while not (status := await self.jobs.run(order)).ended:
             pass
         return status
 
-    async def back_up(self) -> JobStatus:
+    async def back_up(self) -> NodeJobStatus:
         status = await self.run("backup.create", BackupOrder(volume="data", grant=self.grant))
         assert self.volumes.snapshots.names("data") == []
         assert list((self.volumes.store.directory / "backup-tmp").iterdir()) == []
@@ -79,7 +86,7 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 ) -> None:
     live, repository = host.volumes.store.paths("data").live, host.repository
     (live / "table").write_bytes(os.urandom(100_000))
-    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=Snapshot))
+    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=ResticSnapshot))
 
     (live / "table").write_bytes(os.urandom(2_000_000))
     host.free_bytes = 1_000_000

@@ -16,12 +16,12 @@ import pytest
 from support.env import require_binary, require_root
 from support.s3_server import ACCESS_KEY, SECRET_KEY, S3Server, s3_server
 
-from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.backupstores import rest, swarm_backups
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.keys import new_recovery_key, repository_password
 from pyswarm.common.backupstores.objects import ObjectStore
-from pyswarm.common.backupstores.requests import Request, authorize, execute
+from pyswarm.common.backupstores.requests import StoreRequest, authorize, execute
 from pyswarm.common.backupstores.rest import ServedRepository, serve_repository
 from pyswarm.common.backupstores.s3 import S3Store
 from pyswarm.common.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
@@ -41,7 +41,7 @@ def s3(tmp_path: Path) -> Iterator[S3Server]:
 
 
 def served(store: ObjectStore, access: RepositoryAccess) -> AbstractAsyncContextManager[ServedRepository]:
-    async def send(request: Request, body: bytes) -> bytes:
+    async def send(request: StoreRequest, body: bytes) -> bytes:
         authorize(request, access)
         return await asyncio.to_thread(execute, store, VOLUME, access, request, body)
 
@@ -116,7 +116,7 @@ async def test_a_store_that_is_away_ends_restic_with_the_reason(
 
 def test_a_full_disk_takes_only_what_deleting_backups_needs(tmp_path: Path) -> None:
     store = DiskStore(tmp_path, "h2", lambda: 3)
-    request = Request("put", "index", hashlib.sha256(b"1234").hexdigest())
+    request = StoreRequest("put", "index", hashlib.sha256(b"1234").hexdigest())
     with pytest.raises(FailedPrecondition, match=r"the backup store on h2 .* is full"):
         execute(store, VOLUME, RepositoryAccess.APPEND, request, b"1234")
     execute(store, VOLUME, RepositoryAccess.DELETE, request, b"1234")
@@ -183,7 +183,7 @@ def test_only_the_given_server_and_key_are_used(s3: S3Server, monkeypatch: pytes
 
 def swarm_backup(state: bytes) -> bytes:
     head = Head(cluster_id="c", release="0", made_at_s=0, index=1, term=1, generation=0, state_bytes=len(state))
-    return encode_backup(Backup(head, state))
+    return encode_backup(SwarmBackupFile(head, state))
 
 
 def test_the_swarms_newest_intact_backup_opens_only_with_its_key(

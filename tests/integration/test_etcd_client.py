@@ -18,7 +18,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.overlay.etcd.admin import EtcdAdmin
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import Compare, EtcdClient
-from pyswarm.overlay.etcd.codec import PREFIX, Keys
+from pyswarm.overlay.etcd.codec import PREFIX, KeyLayout
 from pyswarm.overlay.etcd.errors import EtcdDenied, EtcdFenced, EtcdRefused, EtcdUnavailable
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState, ServiceEntry, Synced
 from pyswarm.overlay.etcd.users import READER, WRITER, UserDirectory
@@ -26,7 +26,7 @@ from pyswarm.overlay.etcd.watcher import EtcdWatcher
 from pyswarm.overlay.etcd.writer import EtcdWriter, SyncResult
 
 pytestmark = pytest.mark.integration_etcd
-KEYS = Keys()
+KEYS = KeyLayout()
 _addresses = itertools.count(20)
 
 
@@ -330,7 +330,7 @@ async def test_a_wiped_etcd_is_refilled_without_effect_on_hosts(
     hosts[0].kill()
     hosts[0].start([hosts[0]], data="etcd2")
     # A leader that dies while it fills etcd leaves entries without the marker.
-    half = Keys().flatten(state_of(4))
+    half = KeyLayout().flatten(state_of(4))
     for key, value in half.items():
         await eventually(lambda k=key, v=value: client.txn([], [(k, v)], []), "etcd is back")  # type: ignore[misc]
 

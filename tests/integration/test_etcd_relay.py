@@ -13,7 +13,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import SERVER_OPTIONS, TLSIdentity
 from pyswarm.overlay.etcd.channel import EtcdTLS
 from pyswarm.overlay.etcd.client import EtcdClient, WatchBatch
-from pyswarm.overlay.etcd.codec import Keys
+from pyswarm.overlay.etcd.codec import KeyLayout
 from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdDenied, EtcdUnavailable
 from pyswarm.overlay.etcd.feed import FIRST_REVISIONS
 from pyswarm.overlay.etcd.relay import MAX_KEYS, MapRelay
@@ -21,7 +21,7 @@ from pyswarm.proto.roles import RoleInterceptor
 
 pytestmark = pytest.mark.integration_etcd
 
-ROOT = Keys().root
+ROOT = KeyLayout().root
 
 
 class Resting(SystemClock):

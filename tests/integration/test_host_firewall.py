@@ -13,8 +13,8 @@ from support.env import require_binary, require_root
 from support.overlay_net import Net, Space, run
 
 from pyswarm.common.runtime.clock import SystemClock
-from pyswarm.daemon.doctor.diagnosis import Problem, diagnose
-from pyswarm.daemon.doctor.facts import Facts, ManagerFacts
+from pyswarm.daemon.doctor.diagnosis import HostProblem, diagnose
+from pyswarm.daemon.doctor.facts import DoctorFacts, ManagerFacts
 from pyswarm.overlay.enginerules.saved import make_readable
 from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.mesh.firewall import plan
@@ -71,10 +71,12 @@ def within(space: Space, work: Callable[[], Any]) -> Any:
         return work()
 
 
-def doctor(space: Space, **facts: Any) -> list[Problem]:
+def doctor(space: Space, **facts: Any) -> list[HostProblem]:
     found = within(space, lambda: read_firewalls(with_sets=True))
     assert not found.errors
-    return diagnose(Facts(firewall_chains=tuple(found.chains), is_filter_unreadable=found.is_unreadable, **facts))
+    return diagnose(
+        DoctorFacts(firewall_chains=tuple(found.chains), is_filter_unreadable=found.is_unreadable, **facts)
+    )
 
 
 def faults_for_status(space: Space) -> tuple[str, ...]:
@@ -88,7 +90,7 @@ def faults_for_status(space: Space) -> tuple[str, ...]:
     return tuple(within(space, lambda: asyncio.run(checked())))
 
 
-def follow(space: Space, problem: Problem) -> None:
+def follow(space: Space, problem: HostProblem) -> None:
     load(space, re.findall(r"run '(.*)'", problem.text)[0])
 
 

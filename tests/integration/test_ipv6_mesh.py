@@ -7,7 +7,7 @@ import pytest
 from support.env import require_binary, wait_until
 from support.mesh_world import OFTEN, A, B, World
 
-from pyswarm.overlay.ipv6.plan import Port
+from pyswarm.overlay.ipv6.plan import RelayPort
 from pyswarm.overlay.ipv6.process import RelayProcesses
 from pyswarm.overlay.linux.netns import entered
 
@@ -34,8 +34,8 @@ async def test_ipv6_clients_reach_all_tasks_and_follow_them(world: World, tmp_pa
         socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as client,
     ):
         try:
-            await relays.start(Port("tcp", 8080))
-            await relays.start(Port("udp", 5300))
+            await relays.start(RelayPort("tcp", 8080))
+            await relays.start(RelayPort("udp", 5300))
             assert {ask_over_tcp() for _ in range(OFTEN)} == {"a", "b"}
             client.settimeout(10)
             client.connect(("::1", 5300))

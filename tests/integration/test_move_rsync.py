@@ -14,7 +14,7 @@ from support.volume_files import described, fill, set_default_acl
 
 from pyswarm.agent.volumes.local.directories import used_bytes
 from pyswarm.agent.volumes.moves import changed, rsync
-from pyswarm.agent.volumes.moves.changed import Baseline
+from pyswarm.agent.volumes.moves.changed import InitialListing
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.system.programs import run_program
@@ -52,7 +52,9 @@ async def connected(sender: End, receiver: End) -> int:
     return streams[0].sent_bytes
 
 
-async def copy(source: Path, target: Path, *, is_last: bool = False, baseline: Baseline | None = None) -> int:
+async def copy(
+    source: Path, target: Path, *, is_last: bool = False, baseline: InitialListing | None = None
+) -> int:
     """The first round or the last one."""
     return await connected(
         lambda stream: rsync.send(stream, Files(source), is_first=not is_last, is_last=is_last, baseline=baseline),
@@ -190,7 +192,7 @@ async def test_the_last_round_reads_only_what_has_changed_in_any_way(
     os.link(source / "linked", source / "split")
     with (source / "mapped").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapped:
         mapped[0:1] = b"1"
-        baseline = await Baseline.of(source)
+        baseline = await InitialListing.of(source)
         await copy(source, target)
         mapped[0:1] = b"2"
     (source / "time kept").write_text("TIME KEPT   ")

@@ -9,7 +9,7 @@ from support.ntfy import Ntfy
 
 from pyswarm.manager.monitoring.notify.child import carry_out
 from pyswarm.manager.monitoring.notify.delivery import deliver
-from pyswarm.manager.monitoring.notify.protocol import Outcome, Result
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOutcome, Result
 
 CREATE_UNPLACEABLE = "service create --detach --no-resolve-image --constraint node.labels.disk==ssd"
 
@@ -45,7 +45,7 @@ def test_a_summary_fits_at_the_first_attempt_in_any_script(name: str) -> None:
     ntfy = Ntfy()
     # The server's quota leaves no request for a second attempt, but for the subscriber's.
     with ntfy.running("--visitor-request-limit-burst", "2", "--visitor-request-limit-replenish", "1h"):
-        assert carry_out(send_order(ntfy.url(), problems(200, name))) == Outcome()
+        assert carry_out(send_order(ntfy.url(), problems(200, name))) == DeliveryOutcome()
         (message,) = ntfy.messages()
 
     assert message["message"].startswith(f"ERROR: Service {name}0 keeps failing\nSince")
@@ -54,7 +54,7 @@ def test_a_summary_fits_at_the_first_attempt_in_any_script(name: str) -> None:
 async def test_a_server_with_a_lower_limit_gets_a_shorter_message() -> None:
     ntfy = Ntfy()
     with ntfy.running("--message-size-limit", "1K"):
-        assert await deliver(send_order(ntfy.url(), problems(100))) == Outcome()
+        assert await deliver(send_order(ntfy.url(), problems(100))) == DeliveryOutcome()
         (message,) = ntfy.messages()
 
     assert "$ pyswarm service logs app0" in message["message"]
@@ -65,4 +65,7 @@ def test_a_message_beyond_the_servers_quota_is_kept_for_later() -> None:
     with ntfy.running("--visitor-message-daily-limit", "1"):
         outcomes = [carry_out(send_order(ntfy.url(), problems(1))) for _ in range(2)]
 
-    assert outcomes == [Outcome(), Outcome(Result.FAILED, "the server answered with HTTP status 429")]
+    assert outcomes == [
+        DeliveryOutcome(),
+        DeliveryOutcome(Result.FAILED, "the server answered with HTTP status 429"),
+    ]

@@ -9,8 +9,8 @@ from support.sized_volumes import volume_store
 from pyswarm.agent.engine import DockerEngine
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import outdated
-from pyswarm.agent.volumes.replication.records import Record, Records
-from pyswarm.agent.volumes.replication.source import Source
+from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
+from pyswarm.agent.volumes.replication.source import ReplicationSource
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.system.durable import rename_durably
@@ -28,7 +28,7 @@ LABELS = {STACK_LABEL: "outdated"}
 class Host:
     def __init__(self, engine: DockerEngine, volumes: HostVolumes) -> None:
         self.volumes, records = volumes, Records(volumes.store)
-        self._outdated = outdated.Outdated(engine, volumes, records, Source(volumes, records))
+        self._outdated = outdated.Outdated(engine, volumes, records, ReplicationSource(volumes, records))
 
     async def make(self, text: str, size_bytes: int = 0) -> None:
         (await self.volumes.create(NAME, VolumeSettings(size_bytes=size_bytes), LABELS) / "row").write_text(text)
@@ -69,7 +69,7 @@ async def test_the_data_of_each_epoch_is_kept_and_never_pruned(host: Host, size_
 async def test_a_copy_that_has_moved_out_keeps_its_name_and_loses_its_epoch(host: Host) -> None:
     await host.make("of Compose", 256 * MIB)
     records = Records(host.volumes.store)
-    await records.write(NAME, Record(uid="u", name=NAME))
+    await records.write(NAME, ReplicaRecord(uid="u", name=NAME))
     for _ in range(2):
         await host.disown()
     assert (records.all(), await host.rows()) == ([], {NAME: "of Compose"})

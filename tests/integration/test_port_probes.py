@@ -13,7 +13,7 @@ from support.provision import host, node
 
 from pyswarm.cli.provision import ports
 from pyswarm.cli.provision.hosts import Hosts
-from pyswarm.cli.provision.port_plan import Peer, needed_probes
+from pyswarm.cli.provision.port_plan import PlannedHost, needed_probes
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.network.host_addresses import HostAddress
 
@@ -127,7 +127,7 @@ def test_a_new_node_tries_the_healthy_managers_that_it_has_no_login_for(net: Net
 
 
 def test_listeners_end_with_an_interrupted_client(net: Net) -> None:
-    peers = [Peer(f"root@h{number}", addr := f"192.168.7.{number}", addr, 2377) for number in (1, 2)]
+    peers = [PlannedHost(f"root@h{number}", addr := f"192.168.7.{number}", addr, 2377) for number in (1, 2)]
     with logged_in(1, 2) as hosts, pytest.raises(KeyboardInterrupt):  # noqa: PT012
         probes = list(needed_probes(peers, 4789, encrypted=True))
         with ports._Trial(dict(zip(peers, hosts.all, strict=True)), probes).listening():

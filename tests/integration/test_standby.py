@@ -40,7 +40,7 @@ from pyswarm.manager.volume_data.operations import failover, replicas
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.steps import Order, decoded
 from pyswarm.manager.volume_data.standby import decisions, loop, rounds
-from pyswarm.manager.volume_data.standby.orders import Orders, volume_of
+from pyswarm.manager.volume_data.standby.orders import ReplicaOrders, volume_of
 
 SETTINGS = VolumeSettings(size_bytes=SIZE_BYTES, standby=1)
 SERVICE = "s" * 25
@@ -257,7 +257,7 @@ async def test_a_copy_that_a_failed_move_has_promoted_does_not_replace_the_volum
     await swarm.write(volume, "before")
     await swarm.resign()
     order = replicas.promote_order(swarm.stored(volume), swarm.stored(volume).replication.standby_node_id)
-    await Orders(swarm.jobs).run("move", [order])
+    await ReplicaOrders(swarm.jobs).run("move", [order])
     target = swarm.hosts.volumes[swarm.hosts.ids.index(order.node_id)].store
     assert target.names() == ["data"]
     await swarm.lead()
@@ -283,7 +283,7 @@ async def test_a_host_knows_the_epoch_of_a_restored_volume_by_its_label(swarm: S
     await volumes.create("data", VolumeSettings(size_bytes=size_bytes), epoch_label(lost.uid, 1, "data"))
     if size_bytes:
         await volumes.store.set_complete("data")
-    orders = Orders(swarm.jobs)
+    orders = ReplicaOrders(swarm.jobs)
 
     (listed,) = await orders.run("test", [Order(node_id, "replica.list")])
     (epoch,) = await orders.run("test", [replicas.promote_order(lost, node_id)])

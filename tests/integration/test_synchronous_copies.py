@@ -27,7 +27,15 @@ from pyswarm.common.errors import InvalidArgument, VolumeInUse
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.operation import JobOrder
 from pyswarm.common.types.replacement import FormerData, Swap
-from pyswarm.common.types.synchronous import Connection, Disk, FenceRequest, Role, Stage, SyncOrder, Verdict
+from pyswarm.common.types.synchronous import (
+    DrbdConnection,
+    DrbdDisk,
+    FenceRequest,
+    FenceVerdict,
+    Role,
+    Stage,
+    SyncOrder,
+)
 
 
 @pytest.fixture
@@ -55,7 +63,7 @@ async def primary(host: SynchronousHost) -> SynchronousHost:
 
 async def _become_standby(host: SynchronousHost) -> None:
     host.order(stage=Stage.PAIRED, primary_id="b", standby_id="a")
-    await host.until(lambda copy: copy.connection is Connection.CONNECTING)
+    await host.until(lambda copy: copy.connection is DrbdConnection.CONNECTING)
 
 
 async def _handler(host: SynchronousHost) -> asyncio.subprocess.Process:
@@ -126,7 +134,7 @@ async def test_another_volume_of_the_name_is_neither_overwritten_nor_removed(hos
 
 
 async def test_no_connection_begins_without_a_grant(host: SynchronousHost) -> None:
-    host.verdict = Verdict.RETRY
+    host.verdict = FenceVerdict.RETRY
     host.order(stage=Stage.PAIRED, primary_id="b", standby_id="a")
     await until(lambda: len(host.requests) > 1, "a second request")
     assert host.requests[0] == FenceRequest(uid="u1", is_for_connect=True, generation=1)
@@ -134,7 +142,7 @@ async def test_no_connection_begins_without_a_grant(host: SynchronousHost) -> No
 
 
 async def test_the_loser_ends_its_freeze_although_a_job_holds_the_lock(primary: SynchronousHost) -> None:
-    primary.drbd.change(is_suspended=True, connection=Connection.CONNECTING)
+    primary.drbd.change(is_suspended=True, connection=DrbdConnection.CONNECTING)
     await primary.until(lambda copy: copy.is_suspended)
     assert primary.store.used_bytes(primary.store.get("data")) is None
     async with primary.store.lock("data"):
@@ -173,7 +181,7 @@ async def test_the_loser_ends_its_freeze_although_it_cannot_save_its_roles(
     primary: SynchronousHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(CopyFiles, "save_roles", mock.AsyncMock(side_effect=OSError("Read-only file system")))
-    primary.drbd.change(is_suspended=True, connection=Connection.CONNECTING)
+    primary.drbd.change(is_suspended=True, connection=DrbdConnection.CONNECTING)
     primary.order(primary_id="b", standby_id="a")
     await until(lambda: "down" in primary.drbd.commands, "the end of the resource")
     assert primary.drbd.commands == ["disconnect", "detach", "resume-io", "down"]
@@ -208,12 +216,12 @@ async def test_a_step_that_fails_is_reported_until_it_succeeds(host: Synchronous
     host.order(stage=Stage.PAIRED, primary_id="b", standby_id="a")
     await host.until(lambda copy: copy.role is Role.DOWN and copy.error == "attach has failed")
     host.drbd.failing.clear()
-    await host.until(lambda copy: copy.disk is Disk.INCONSISTENT and not copy.error)
+    await host.until(lambda copy: copy.disk is DrbdDisk.INCONSISTENT and not copy.error)
 
 
-@pytest.mark.parametrize(("verdict", "exit_code"), [(Verdict.GRANTED, 4), (Verdict.REFUSED, 1)])
+@pytest.mark.parametrize(("verdict", "exit_code"), [(FenceVerdict.GRANTED, 4), (FenceVerdict.REFUSED, 1)])
 async def test_the_handler_outwaits_the_managers_and_a_restart_of_the_daemon(
-    primary: SynchronousHost, verdict: Verdict, exit_code: int
+    primary: SynchronousHost, verdict: FenceVerdict, exit_code: int
 ) -> None:
     primary.verdict = None
     handler = await _handler(primary)
@@ -288,9 +296,9 @@ async def test_a_primary_that_leaves_keeps_an_ordinary_volume(primary: Synchrono
     assert (primary.drbd.resource, os.listdir(await primary.volumes.mount("data"))) == (Resource(), ["kept"])
 
 
-@pytest.mark.parametrize(("disk", "kept"), [(Disk.UP_TO_DATE, ["data-standby"]), (Disk.INCONSISTENT, [])])
+@pytest.mark.parametrize(("disk", "kept"), [(DrbdDisk.UP_TO_DATE, ["data-standby"]), (DrbdDisk.INCONSISTENT, [])])
 async def test_a_standby_that_leaves_keeps_a_usable_copy(
-    host: SynchronousHost, disk: Disk, kept: list[str]
+    host: SynchronousHost, disk: DrbdDisk, kept: list[str]
 ) -> None:
     await _become_standby(host)
     host.drbd.change(disk=disk)

@@ -16,7 +16,7 @@ from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system import durable
-from pyswarm.common.types.operation import JobOrder, JobStatus
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus
 from pyswarm.common.types.replacement import FormerData, Swap
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.common.volumes.settings import MIB
@@ -56,7 +56,7 @@ class Host:
         if self._size_bytes:
             await self.volumes.store.set_complete(name)
 
-    async def do(self, step: str) -> JobStatus:
+    async def do(self, step: str) -> NodeJobStatus:
         body = msgspec.msgpack.encode(self.swap)
         order = JobOrder(key="op", sequence=next(self._sequence), action=f"replacement.{step}", body=body)
         while not (status := await self.jobs.run(order)).ended:

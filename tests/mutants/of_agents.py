@@ -148,7 +148,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stale-flows-stay",
         "flows that could not be forgotten are searched again",
-        "Client.is_settled",
+        "ClientContainer.is_settled",
         "self.known and self.stale == NO_FLOWS",
         "self.known",
         f"{_VIPS}::test_flows_that_could_not_be_forgotten_are_tried_again_each_time",

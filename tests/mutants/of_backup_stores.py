@@ -75,7 +75,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "backups-claimed-unproven",
         "a new node gets the backups of a former one only if it has their snapshot",
-        "Inventory._has_snapshot",
+        "StoreInventory._has_snapshot",
         "return hashlib.sha256(content).hexdigest() == backup.snapshot.id",
         "return bool(content)",
         f"{_CATALOG}::test_backups_without_records_go_to_the_new_node_that_has_their_snapshot",

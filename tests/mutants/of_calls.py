@@ -142,7 +142,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "streams-blocked-by-another",
         "answers that nobody reads on one stream do not keep a node's others waiting",
-        "Peer._next",
+        "PeerStreams._next",
         "stream.idle or self.charged_bytes",
         "self.charged_bytes",
         "component/proto/test_multiplex_limits.py::test_answers_that_nobody_reads_do_not_block_a_nodes_other_streams",

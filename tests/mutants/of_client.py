@@ -19,7 +19,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "backup-of-any-date",
         "the date of an encrypted backup is checked before it is shown",
-        "Lock.made_at_s",
+        "EncryptionHeader.made_at_s",
         "Annotated[float, msgspec.Meta(ge=0, le=_LATEST_DATE_S)]",
         "float",
         f"{_FILES}::test_any_damage_to_an_encrypted_backup_is_named",

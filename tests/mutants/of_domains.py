@@ -92,7 +92,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "new-leader-orders-again",
         "a new leader completes the stored order",
-        "Orders.order",
+        "CertificateOrders.order",
         "record.order or await",
         "await",
         "component/manager/resources/domains/test_acme.py::test_a_change_of_leader_at_each_step_orders_no_second_certificate",

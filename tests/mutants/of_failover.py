@@ -69,8 +69,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "peer-without-disk",
         "a connection to a peer without a disk proves nothing",
         "_has_every_write",
-        "(Disk.UNKNOWN, Disk.DISKLESS)",
-        "(Disk.UNKNOWN,)",
+        "(DrbdDisk.UNKNOWN, DrbdDisk.DISKLESS)",
+        "(DrbdDisk.UNKNOWN,)",
     ),
     _rule(
         "last-copy-given-up",

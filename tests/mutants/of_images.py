@@ -132,7 +132,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "ignored-files-are-built-in",
         "files that .dockerignore excludes never reach the builder",
-        "Context._entries",
+        "BuildContext._entries",
         "is_included = not ignored.matches(name)",
         "is_included = True",
         "unit/cli/deploy/test_builds.py::test_ignored_files_stay_out_of_the_archive",

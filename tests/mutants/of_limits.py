@@ -68,8 +68,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "names-without-a-budget",
         "the event loop expands a task's names within a budget, whatever the check of the spec saw",
         "expand_names",
-        "budget = Budget(MAX_TASK_STEPS)",
-        "budget = Budget()",
+        "budget = StepBudget(MAX_TASK_STEPS)",
+        "budget = StepBudget()",
         f"{_NAMES}::test_work_that_the_check_did_not_see_is_not_done_for_a_task",
     ),
     safeguard(

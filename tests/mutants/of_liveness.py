@@ -26,8 +26,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "late-leader-suspects",
         "a leader that is behind takes no task out of load balancing",
         "Liveness.verdict",
-        "Verdict.UNDECIDED if self._backlog.is_behind(now_s) else Verdict.SUSPECT",
-        "Verdict.SUSPECT",
+        "LivenessVerdict.UNDECIDED if self._backlog.is_behind(now_s) else LivenessVerdict.SUSPECT",
+        "LivenessVerdict.SUSPECT",
         _SIMULATION,
     ),
     safeguard(

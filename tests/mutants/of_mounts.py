@@ -9,7 +9,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "seeded-twice",
         "a directory's volume is filled only once",
-        "Facts.directories_to_seed",
+        "PlacementFacts.directories_to_seed",
         " and volume not in self.copies:",
         ":",
         f"{_PLACED}::test_a_directory_is_seeded_once_also_after_down",

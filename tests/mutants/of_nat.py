@@ -8,7 +8,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "unreachable-node-promoted",
         "no node is promoted that the others cannot connect to",
-        "NodeControl.update",
+        "NodeHandlers.update",
         "        await self._check_promotion(ref, spec)\n",
         "",
         f"{_TESTS}::test_an_unreachable_worker_is_not_promoted",

@@ -49,7 +49,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stopped-before-the-image-is-there",
         "stop-first keeps what runs until the new task is prepared",
-        "Slot.hand_over",
+        "PlannedSlot.hand_over",
         "        if not (successor.status.state is TaskState.READY or needs_address) or ",
         "        if ",
         "component/manager/tasks/orchestrator/test_update_preparation.py::test_an_image_that_is_missing_stops_no_task",
@@ -57,7 +57,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "successor-beside-the-old-task",
         "in a stop-first update the prepared task does not start while the old one runs",
-        "Slot.promote",
+        "PlannedSlot.promote",
         "        if self.successor is not None:\n",
         "        if False:\n",
         "component/manager/tasks/orchestrator/test_update_preparation.py::test_tasks_that_are_tried_again_never_run_beside_the_old_ones",
@@ -65,7 +65,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "tried-again-beside-the-old-one",
         "a slot whose new task is not to be restarted is given up",
-        "Slot.is_dirty",
+        "PlannedSlot.is_dirty",
         "        if self.created is not None or self.gave_up:\n",
         "        if self.created is not None:\n",
         f"{FLAPPING}::test_a_task_that_failed_and_is_not_restarted_is_not_tried_again",
@@ -73,7 +73,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "drained-without-delay",
         "a replacement that failed waits for the restart delay",
-        "Slot._examine_siblings",
+        "PlannedSlot._examine_siblings",
         "        goes_on = not self._planning.paused or bool(self.leaving)\n",
         "        goes_on = not self._planning.paused\n",
         f"{FLAPPING}::test_a_replacement_for_a_drained_node_that_fails_waits_for_its_delay",
@@ -81,7 +81,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "restart-at-once",
         "a restarted task is held for its delay, also by the next leader",
-        "Slot._due_s",
+        "PlannedSlot._due_s",
         "        return task.created_at.timestamp() + self._planning.policy.effective_delay_s\n",
         "        return self._planning.now_s\n",
         f"{PLANS}::test_a_held_task_runs_once_its_delay_is_over",
@@ -89,7 +89,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "attempts-forever",
         "a task is restarted as often as its policy says",
-        "Slot._refusal",
+        "PlannedSlot._refusal",
         "            if attempts >= policy.max_attempts:\n",
         "            if False:\n",
         f"{PLANS}::test_attempts_count_within_the_window",
@@ -97,7 +97,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "window-ignored",
         "only restarts within the window count",
-        "Slot._restarts",
+        "PlannedSlot._restarts",
         " <= window_s)\n",
         ")\n",
         f"{PLANS}::test_attempts_count_within_the_window",
@@ -137,7 +137,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "slot-runs-twice",
         "a new task waits until its slot's former one has stopped",
-        "Slot.promote",
+        "PlannedSlot.promote",
         "        if not held or self._away or self._stopping() is not None:\n",
         "        if not held or self._away:\n",
         f"{PLANS}::test_a_held_task_waits_for_the_former_one_unless_its_node_is_down",
@@ -145,7 +145,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "stand-in-runs-at-once",
         "what takes the place of a task that may still run begins only once it is on another node",
-        "Slot.promote",
+        "PlannedSlot.promote",
         "        if not held or self._away or self._stopping() is not None:\n",
         "        if not held or self._stopping() is not None:\n",
         f"{NODE_PLANS}::test_a_task_that_may_fit_one_node_only_goes_on_until_its_replacement_is_placed",
@@ -266,7 +266,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "attempts-of-another-spec",
         "only restarts of the present spec count",
-        "Slot._restarts",
+        "PlannedSlot._restarts",
         "        clean = [t for t in self.tasks if self._planning.is_clean(t)]\n",
         "        clean = self.tasks\n",
         f"{PLANS}::test_restarts_of_another_spec_do_not_count",

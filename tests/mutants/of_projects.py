@@ -9,7 +9,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "extends-uncounted",
         "what a service inherits counts towards a project's limits",
-        "Sources._extended",
+        "SourceReader._extended",
         "        self._budget.spend_on_copy(base, extends, key)\n",
         "",
         _HUGE,
@@ -17,7 +17,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "repeated-include-uncounted",
         "a file counts towards a project's limits each time that it is included",
-        "Sources._prepared",
+        "SourceReader._prepared",
         "            if is_repeated:\n",
         "            if False:\n",
         _HUGE,
@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "includes-without-number",
         "the number of a project's files is limited",
-        "Sources._prepared",
+        "SourceReader._prepared",
         "            if self._documents > MAX_DOCUMENTS:\n",
         "            if False:\n",
         _HUGE,

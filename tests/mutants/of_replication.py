@@ -123,7 +123,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "acknowledgements-not-clamped",
         "nobody can have what the leader has not",
-        "Replicator.acknowledged",
+        "LogReplicator.acknowledged",
         "match = min(ack.match, self._journal.last_index)",
         "match = ack.match",
         f"{LEADING}::test_acknowledgements_of_entries_or_messages_never_sent_do_not_count",
@@ -131,7 +131,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "answers-to-nothing",
         "an answer needs a message that was sent",
-        "Replicator.acknowledged",
+        "LogReplicator.acknowledged",
         "if ack.seq > self.seq or (ack.ok and ack.seq <= progress.since):",
         "if ack.ok and ack.seq <= progress.since:",
         f"{LEADING}::test_acknowledgements_of_entries_or_messages_never_sent_do_not_count",
@@ -139,7 +139,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "answers-of-an-earlier-membership",
         "an answer from before a member was removed proves nothing once it is back",
-        "Replicator.acknowledged",
+        "LogReplicator.acknowledged",
         "if ack.seq > self.seq or (ack.ok and ack.seq <= progress.since):",
         "if ack.seq > self.seq:",
         f"{LEADING}::test_an_answer_to_an_earlier_membership_does_not_count",
@@ -147,7 +147,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "late-rejections-count",
         "a pipeline of rejections does not undo its first correction",
-        "Replicator._rejected",
+        "LogReplicator._rejected",
         "if progress.transfer is not None or ack.seq < progress.ignore_before:",
         "if progress.transfer is not None:",
         f"{LEADING}::test_late_rejections_do_not_set_replication_back_again",
@@ -171,7 +171,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "reads-by-old-answers",
         "answers to messages sent before the read prove nothing",
-        "Replicator.answered_since",
+        "LogReplicator.answered_since",
         "return progress is not None and progress.acked_seq > seq",
         "return progress is not None and progress.acked_seq > 0",
         f"{LEADING}::test_a_read_needs_answers_to_messages_sent_after_it",

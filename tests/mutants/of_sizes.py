@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "disk-given-twice",
         "the space of a volume that is about to be made is taken",
-        "Snapshot.place",
+        "SchedulerSnapshot.place",
         "            task = msgspec.structs.replace(task, volumes=volumes)\n",
         "            pass\n",
         f"{SIZED}::test_volumes_go_to_upgraded_nodes_with_space",

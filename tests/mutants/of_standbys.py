@@ -54,8 +54,8 @@ MUTANTS: tuple[Mutant, ...] = (
         "last-copy-dropped",
         "no copy is deleted while the volume's node is gone",
         "_for_copy",
-        "Action.RELEASE if is_lost or copy.epoch",
-        "Action.RELEASE if copy.epoch",
+        "ReplicaAction.RELEASE if is_lost or copy.epoch",
+        "ReplicaAction.RELEASE if copy.epoch",
         f"{_PLAN}::test_what_becomes_of_a_replica",
     ),
     safeguard(

@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "key-kept-after-the-clock-went-back",
         "a host whose clock was set back takes a new key",
-        "Keys.follow_clock",
+        "WireguardKeys.follow_clock",
         "now_s < self._path.stat().st_mtime - _HARMLESS_STEP_S",
         "False",
         f"{_TESTS}::test_a_clock_that_is_set_back_causes_one_rotation",

@@ -8,7 +8,7 @@ import pytest
 
 from pyswarm.manager.consensus.raft import Member, RaftConfig
 from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
-from pyswarm.manager.consensus.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage, open_storage
 from sim.disk import SECTOR_BYTES, Platter, SimDisk
 from sim.loop import PowerCut, Process
 
@@ -82,13 +82,13 @@ def test_a_killed_process_leaves_what_it_wrote() -> None:
     assert SimDisk(platter, Process("two")).read(FILE) in (b"", b"x")
 
 
-def seen(storage: Storage) -> tuple[object, ...]:
+def seen(storage: RaftStorage) -> tuple[object, ...]:
     """All that a node takes for granted after a start."""
     journal = storage.journal
     return journal.getCurrentTerm(), journal.getVotedForNodeId(), journal[:], storage.restored
 
 
-def use(storage: Storage, promised: list[tuple[int, int, int]]) -> None:
+def use(storage: RaftStorage, promised: list[tuple[int, int, int]]) -> None:
     """Writes votes, entries over several segments, snapshots and compactions, each as the node does it.
 
     ``promised`` is what others may have been told of: term, newest entry, newest snapshot.

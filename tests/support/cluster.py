@@ -14,7 +14,7 @@ from typing import Any, Self
 import pytest
 from lab import api
 
-from pyswarm.cli.provision.plan import Options, init_request
+from pyswarm.cli.provision.plan import ProvisionOptions, init_request
 from support.env import require_binary, require_root, wait_until
 from support.lab import VERB_LIMIT_S, Lab, LabFailure
 
@@ -68,7 +68,7 @@ class Cluster:
 
     def create(self) -> None:
         """Forms the swarm with the request that ``swarm create`` sends when it is given no option."""
-        body = init_request(Options(managers=len(self.managers)), self.lab.ip("h1"))
+        body = init_request(ProvisionOptions(managers=len(self.managers)), self.lab.ip("h1"))
         status, answer = api.request(self.socket("h1"), "POST", "/swarm/init", body, VERB_LIMIT_S)
         assert status == http.client.OK, answer
         self._join_others()

@@ -1,5 +1,5 @@
 """For tests that call a handler of the Control service without a server."""
 
-from pyswarm.manager.control.handler_table import Context
+from pyswarm.manager.control.handler_table import HandlerContext
 
-CONTEXT = Context(timeout_s=30.0, forwarded_by="", entry_node_id="", grpc=None)
+CONTEXT = HandlerContext(timeout_s=30.0, forwarded_by="", entry_node_id="", grpc=None)

@@ -16,16 +16,16 @@ from pyswarm.agent.volumes.local.store import VolumeStore
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types.synchronous import (
-    Connection,
-    Copy,
-    Disk,
+    DrbdConnection,
+    DrbdCopy,
+    DrbdDisk,
     FenceAnswer,
     FenceRequest,
+    FenceVerdict,
     Role,
     Synchronous,
     SyncOrder,
     SyncReport,
-    Verdict,
 )
 from pyswarm.common.volumes.settings import MIN_SIZE_BYTES
 from support.agents import until
@@ -88,26 +88,26 @@ class FakeDrbd(Drbd):
         self._do("create-md")
 
     async def create(self, name: str, minor: int) -> None:
-        self._do("new-minor", role=Role.SECONDARY, minor=minor, disk=Disk.DISKLESS)
+        self._do("new-minor", role=Role.SECONDARY, minor=minor, disk=DrbdDisk.DISKLESS)
 
     async def attach(self, minor: int, disk_device: str, metadata_device: str) -> None:
-        self._do("attach", disk=Disk.INCONSISTENT)
+        self._do("attach", disk=DrbdDisk.INCONSISTENT)
         self._device, self._descriptor = disk_device, os.open(disk_device, os.O_RDONLY)
 
     async def connect(self, name: str, own: str, peer: str, secret: str, *, discards_data: bool) -> None:
-        self._do("connect-discarding" if discards_data else "connect", connection=Connection.CONNECTING)
+        self._do("connect-discarding" if discards_data else "connect", connection=DrbdConnection.CONNECTING)
 
     async def disconnect(self, name: str) -> None:
-        self._do("disconnect", connection=Connection.STANDALONE)
+        self._do("disconnect", connection=DrbdConnection.STANDALONE)
 
     async def promote(self, minor: int, *, force: bool) -> None:
-        self._do("primary", role=Role.PRIMARY, disk=Disk.UP_TO_DATE)
+        self._do("primary", role=Role.PRIMARY, disk=DrbdDisk.UP_TO_DATE)
 
     async def demote(self, minor: int) -> None:
         self._do("secondary", role=Role.SECONDARY)
 
     async def detach(self, minor: int) -> None:
-        self._do("detach", disk=Disk.DISKLESS)
+        self._do("detach", disk=DrbdDisk.DISKLESS)
 
     async def resume_io(self, minor: int) -> None:
         self._do("resume-io", is_suspended=False)
@@ -130,7 +130,7 @@ class SynchronousHost:
         self.volumes = HostVolumes(self.engine, self.store)
         self.agent = SynchronousVolumes("a", self.engine, self.volumes, self, SystemClock(), self.drbd)
         self.state = Synchronous()
-        self.verdict: Verdict | None = Verdict.GRANTED
+        self.verdict: FenceVerdict | None = FenceVerdict.GRANTED
         self.requests: list[FenceRequest] = []
         self.reports: Sequence[SyncReport] = ()
 
@@ -149,7 +149,7 @@ class SynchronousHost:
         self.state = replace(self.state, roles=changed, counter=self.state.counter + 1)
         self.agent.take_orders([SyncOrder(uid="u1", name="data", size_bytes=size_bytes, state=self.state)])
 
-    async def until(self, probe: Callable[[Copy], object]) -> None:
+    async def until(self, probe: Callable[[DrbdCopy], object]) -> None:
         """Waits for such a report on the last order."""
         await until(
             lambda: any(r.copy.roles == self.state.roles and probe(r.copy) for r in self.reports), "the report"

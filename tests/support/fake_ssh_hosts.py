@@ -6,10 +6,10 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import Any
 
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import Output
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.version import VERSION
 from support.provision import host, node
@@ -34,7 +34,7 @@ class FakeHost:
 
     def __init__(self, number: int, swarm: FakeSwarm) -> None:
         self.name, self.url = f"root@h{number}", f"ssh://root@h{number}"
-        self.client, self.host = self, Host(Endpoint("unix:///nonexistent"))
+        self.client, self.host = self, DaemonHost(DaemonEndpoint("unix:///nonexistent"))
         self.facts = host(number, can_encrypt=True)
         self.is_reachable = True
         self.is_locked = False
@@ -50,7 +50,7 @@ class FakeHost:
         """Empty if the host is in no swarm."""
         return str(self._swarm.nodes.get(f"id{self._number}", {}).get("Spec", {}).get("Role", ""))
 
-    def examine(self) -> Facts:
+    def examine(self) -> ServerFacts:
         """What the probe would find."""
         return replace(self.facts, swarm=self._info())
 

@@ -20,7 +20,7 @@ from pyswarm.manager.volume_data.backups import records
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.operations.loop import OperationLoop
 from pyswarm.manager.volume_data.operations.steps import Kind
-from pyswarm.proto.jobs import Action
+from pyswarm.proto.jobs import JobKind
 from support.fake_engine import FakeEngine
 from support.feed_hosts import FeedHost, all_ready, query_feed
 from support.managers import TestCluster, eventually, running_cluster
@@ -37,7 +37,7 @@ class JobHost(FeedHost):
 
     def on_job(self, action: str, handler: Handler[bytes, bytes]) -> None:
         """Does the jobs of that name with the bytes that are sent, as a node of any release sees them."""
-        self.jobs.register(Action(action, bytes, bytes), handler)
+        self.jobs.register(JobKind(action, bytes, bytes), handler)
 
 
 class JobCluster:

@@ -33,7 +33,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
-from pyswarm.manager.control.nodes import Managers
+from pyswarm.manager.control.nodes import RaftMembers
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.monitoring.events import EventFeed, EventsServicer
 from pyswarm.manager.monitoring.status.collector import StatusCollector
@@ -192,7 +192,7 @@ class TestCluster:
     def __init__(
         self,
         pki: Pki,
-        group: "Callable[[RaftSeat], Managers] | None" = None,
+        group: "Callable[[RaftSeat], RaftMembers] | None" = None,
         cache_limits: LayerCacheLimits | None = None,
     ) -> None:
         self.pki = pki
@@ -377,7 +377,7 @@ class TestCluster:
 async def running_cluster(
     managers: int = 1,
     heartbeat_s: float | None = None,
-    group: Callable[[RaftSeat], Managers] | None = None,
+    group: Callable[[RaftSeat], RaftMembers] | None = None,
     cache_limits: LayerCacheLimits | None = None,
 ) -> AsyncIterator[TestCluster]:
     """Managers on loopback, stopped at the end; their stores' invariants are checked then."""

@@ -22,7 +22,7 @@ from pyswarm.common.types import EPOCH
 from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.notify.message import message_of
-from pyswarm.manager.monitoring.notify.protocol import Order
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder
 
 #: The one key that the mocks accept.
 KEY = "k" * 30
@@ -154,9 +154,9 @@ def problems(count: int, name: str = "app") -> list[Notification]:
     ]
 
 
-def send_order(url: str, notifications: Sequence[Notification]) -> Order:
+def send_order(url: str, notifications: Sequence[Notification]) -> DeliveryOrder:
     """Returns the order with which manager h2 sends notifications."""
-    return Order("send", url, msgspec.json.encode(message_of(notifications, "swarm", "h2")))
+    return DeliveryOrder("send", url, msgspec.json.encode(message_of(notifications, "swarm", "h2")))
 
 
 def _field(body: Any, path: str) -> str:

@@ -10,7 +10,7 @@ from unittest import mock
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.manager.control import notify as control
 from pyswarm.manager.monitoring.notify.loop import Notifier
-from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, Result
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder, DeliveryOutcome, Result
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from support.swarm import SoleLeader
 from support.synchronous_user import User, synchronous_user
@@ -26,20 +26,20 @@ class Admin:
         self.broken: set[str] = set()
         self.refusing: set[str] = set()
         #: Makes the deliveries in place of this class, if it is set.
-        self.carry_out: Callable[[Order], Outcome] | None = None
-        self.orders: list[Order] = []
+        self.carry_out: Callable[[DeliveryOrder], DeliveryOutcome] | None = None
+        self.orders: list[DeliveryOrder] = []
         self.raft: Any = SoleLeader()
         self.owner = TaskGroupOwner("test")
 
-    async def deliver(self, order: Order) -> Outcome:
+    async def deliver(self, order: DeliveryOrder) -> DeliveryOutcome:
         if self.carry_out is not None:
             return self.carry_out(order)
         if order.url in self.refusing:
-            return Outcome(Result.GIVEN_UP, "the server answered with HTTP status 413")
+            return DeliveryOutcome(Result.GIVEN_UP, "the server answered with HTTP status 413")
         if order.url in self.broken:
-            return Outcome(Result.FAILED, "the server refused the connection")
+            return DeliveryOutcome(Result.FAILED, "the server refused the connection")
         self.orders += [order] if order.action != "check" else []
-        return Outcome()
+        return DeliveryOutcome()
 
     async def start(self) -> None:
         """Starts a manager's notifier, which knows only what is stored."""

@@ -9,7 +9,7 @@ import msgspec
 from pyswarm.agent.engine.client import EngineClient
 from pyswarm.agent.engine.pauses import EnginePauses
 from pyswarm.agent.volumes.backups.jobs import BackupJobs
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Jobs
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.store import VolumeStore
@@ -17,7 +17,7 @@ from pyswarm.agent.volumes.moves.mover import Mover
 from pyswarm.agent.volumes.paths.host import HostPaths
 from pyswarm.agent.volumes.paths.inspection import Inspector
 from pyswarm.agent.volumes.replacement import Replacements
-from pyswarm.agent.volumes.replication.jobs import Replicator
+from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.docker.host_paths import why_left_out
@@ -25,8 +25,8 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system.mount_table import MOUNTINFO
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.hosts import PathInfo
-from pyswarm.common.types.operation import JobOrder, JobStatus
-from pyswarm.proto.jobs import Action
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus
+from pyswarm.proto.jobs import JobKind
 from pyswarm.proto.queries import encode_body
 from support.fake_engine import FakeEngine
 from support.pki import Pki
@@ -59,12 +59,12 @@ class PathHost:
         disk = DiskStore(directory / "backups", "h1", lambda: 2**30)
         repositories = Repositories(disk, lambda: identity, lambda _name: (), clock)
         pauses = EnginePauses(EngineClient(f"unix://{directory}/no-engine"), directory / "pauses")
-        self.jobs, self.sources = Jobs(clock, lambda: identity), Sources(self.volumes, pauses, clock)
+        self.jobs, self.sources = Jobs(clock, lambda: identity), BackupSources(self.volumes, pauses, clock)
         BackupJobs(self.volumes, self.sources, repositories, lambda: identity).register(self.jobs)
         for part in (
             Mover(cast(Any, self.engine), self.volumes, clock),
             Replacements(cast(Any, self.engine), self.volumes),
-            Replicator(cast(Any, self.engine), self.volumes),
+            VolumeReplicator(cast(Any, self.engine), self.volumes),
         ):
             part.register(self.jobs)
 
@@ -81,7 +81,7 @@ class PathHost:
     async def info(self, path: Path) -> PathInfo:
         return (await self.paths.inspect([str(path)]))[0]
 
-    async def run(self, action: Action[Any, Any], request: object, operation_id: str = "op") -> JobStatus:
+    async def run(self, action: JobKind[Any, Any], request: object, operation_id: str = "op") -> NodeJobStatus:
         self._sequence += 1
         body = encode_body(request, action.request)
         order = JobOrder(key=operation_id, sequence=self._sequence, action=action.name, body=body)
@@ -89,7 +89,7 @@ class PathHost:
             pass
         return status
 
-    async def do(self, action: Action[Any, Any], request: object, operation_id: str = "op") -> Any:
+    async def do(self, action: JobKind[Any, Any], request: object, operation_id: str = "op") -> Any:
         """The result of a job that has to succeed."""
         status = await self.run(action, request, operation_id)
         assert not status.error

@@ -31,7 +31,7 @@ from pyswarm.common.types import (
     timestamp,
 )
 from pyswarm.manager.tasks.orchestrator.actions import ChangeTask, CreateTask, Plan, SetUpdateStatus
-from pyswarm.manager.tasks.scheduler.plan import Snapshot, TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
 
 NOW_S = 1_700_000_000.0
 replace = msgspec.structs.replace
@@ -125,6 +125,6 @@ def summary(result: Plan) -> list[tuple[object, ...]]:
     return found
 
 
-def planned(waiting: Iterable[Task], snapshot: Snapshot) -> Iterator[TaskPlacement]:
+def planned(waiting: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskPlacement]:
     """The scheduler's placements that change something."""
     return (placement for placement in plan_placements(waiting, snapshot, NOW_S) if placement is not None)

@@ -3,13 +3,13 @@
 from dataclasses import replace
 from typing import Any
 
-from pyswarm.cli.provision.facts import Facts
+from pyswarm.cli.provision.facts import ServerFacts
 from pyswarm.common.network.host_addresses import HostAddress
 
 
-def host(number: int, **changes: Any) -> Facts:
+def host(number: int, **changes: Any) -> ServerFacts:
     """A clean Debian host."""
-    clean = Facts(
+    clean = ServerFacts(
         name=f"root@h{number}",
         hostname=f"h{number}",
         system="debian",
@@ -21,7 +21,7 @@ def host(number: int, **changes: Any) -> Facts:
     return replace(clean, **changes)
 
 
-def member(number: int, *, manager: bool = False) -> Facts:
+def member(number: int, *, manager: bool = False) -> ServerFacts:
     """The host of ``node(number)``."""
     swarm = {"NodeID": f"id{number}", "LocalNodeState": "active", "ControlAvailable": manager}
     return host(number, swarm=swarm, has_membership_file=True)

@@ -10,7 +10,7 @@ from pyswarm.common.security.node_proof import NodeProof, sign_proof
 from pyswarm.common.types import Cluster, NodeState, Service, VolumeInfo, timestamp
 from pyswarm.common.types.container import Mount
 from pyswarm.manager.consensus.state import StoreLoop, Transaction
-from pyswarm.manager.control.nodes import NodeControl
+from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.control.volumes.copies import VolumeCopies
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.nodes.queries import Answers
@@ -45,7 +45,7 @@ class Hosts(Swarm):
         self.silent: set[str] = set()
         broker: Any = self
         raft: Any = SoleLeader()
-        self.nodes = NodeControl(self.store, raft, self.clock)
+        self.nodes = NodeHandlers(self.store, raft, self.clock)
         self.volumes = VolumeControl(self.store, raft, self.clock, broker)
         self.copies = VolumeCopies(self.store, raft, broker)
         self._watcher = RejoinWatcher(self.store, self.clock, broker)

@@ -6,7 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 from pyswarm.agent.volumes.local.host import HostVolumes
-from pyswarm.agent.volumes.replication.jobs import Replicator
+from pyswarm.agent.volumes.replication.jobs import VolumeReplicator
 from pyswarm.common.ids import new_id
 from pyswarm.common.types import Volume, VolumeSpec
 from pyswarm.common.types.volume import VolumeSettings
@@ -55,7 +55,7 @@ async def replica_cluster(directory: Path, hosts: int) -> AsyncIterator[ReplicaC
         volumes = [HostVolumes(host.engine, store) for host, store in zip(jobs.hosts, stores, strict=True)]
         cluster = ReplicaCluster(jobs, volumes)
         for host, own in zip(jobs.hosts, volumes, strict=True):
-            replicator = Replicator(host.engine, own)
+            replicator = VolumeReplicator(host.engine, own)
             replicator.register(host.jobs)
             replicator.register_sets(host.jobs, cluster.pauses)
         yield cluster

@@ -30,7 +30,7 @@ from pyswarm.common.types.status import SwarmStatus
 from pyswarm.common.types.task import ContainerStatus
 from pyswarm.manager.consensus.state import Stored, View
 from pyswarm.manager.consensus.state.view import LiveView
-from pyswarm.manager.monitoring.status.report import Facts, swarm_status
+from pyswarm.manager.monitoring.status.report import StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.tasks.dispatcher.liveness import SILENT_MESSAGE
@@ -134,7 +134,9 @@ def view_of(*objects: Stored) -> View:
 def status_in(view: View, **facts: Any) -> SwarmStatus:
     if facts.get("no_leader") is None:
         facts.setdefault("loss_plans", list(map(LossPlanner(view, NOW).plan, (n.id for n in view.nodes.values()))))
-    return swarm_status(view, Facts(NOW, [examine(view, each, NOW) for each in view.services.values()], **facts))
+    return swarm_status(
+        view, StatusFacts(NOW, [examine(view, each, NOW) for each in view.services.values()], **facts)
+    )
 
 
 def status_of(*objects: Stored, **facts: Any) -> SwarmStatus:

@@ -28,7 +28,7 @@ class SyncedDirectory:
         self.epoch = 0
         self.baseline = rules.first(scan(self._directory).entries, Differences(), 0, is_original=True)
 
-    def adopt(self, since_s: float, *, is_original: bool = True) -> rules.Baseline:
+    def adopt(self, since_s: float, *, is_original: bool = True) -> rules.DirectoryBaseline:
         """Records the baseline of a volume that was made at that time without one."""
         local = scan(self._directory).entries
         digests = {b"": DIRECTORY, **{name: entry.digest for name, entry in local.items()}}
@@ -36,17 +36,17 @@ class SyncedDirectory:
         self.baseline = rules.first(local, found, 0, is_original=is_original)
         return self.baseline
 
-    def plan(self, *, resend: bool = False) -> rules.Decision:
+    def plan(self, *, resend: bool = False) -> rules.EditDecision:
         """Decides, and stores the baseline."""
         local = scan(self._directory).entries
         if self.baseline.data or (not resend and rules.is_unchanged(self.baseline, local, self.epoch)):
-            return rules.Decision(self.baseline)
+            return rules.EditDecision(self.baseline)
         found = self._compare(Expected(rules.to_compare(self.baseline, local, resend=resend)))
         decision = rules.decide(self.baseline, local, found.digests, self.epoch, resend=resend)
-        self.baseline = unpacked(packed(decision.baseline), rules.Baseline)
+        self.baseline = unpacked(packed(decision.baseline), rules.DirectoryBaseline)
         return decision
 
-    def send(self, decision: rules.Decision) -> bool:
+    def send(self, decision: rules.EditDecision) -> bool:
         """Whether the files were written. The baseline does not learn of it."""
         found = scan(self._directory).found
         expected = packed(Expected(decision.expected, decision.sent))
@@ -65,7 +65,7 @@ class SyncedDirectory:
         asyncio.run(unpack(pieces(), self._received))
         return asyncio.run(write(Files(self.volume), self._received))
 
-    def up(self, contents: dict[str, str], *, resend: bool = False) -> rules.Decision:
+    def up(self, contents: dict[str, str], *, resend: bool = False) -> rules.EditDecision:
         """Writes these files on the client, and does all steps."""
         files(self.local, contents)
         decision = self.plan(resend=resend)

@@ -9,17 +9,17 @@ of each archive is lost too.
 import sys
 from collections.abc import Mapping
 
-from pyswarm.cli.api.http import Connection, Reply, WriteBody
+from pyswarm.cli.api.http import HttpConnection, HttpReply, WriteBody
 from pyswarm.cli.start import main
 
 
 def break_connections(*, is_stored: bool) -> None:
-    request, upload = Connection.request, Connection.upload
+    request, upload = HttpConnection.request, HttpConnection.upload
     seen: set[object] = set()
 
     def broken_request(
-        connection: Connection, method: str, target: str, headers: Mapping[str, str], body: bytes | None
-    ) -> Reply:
+        connection: HttpConnection, method: str, target: str, headers: Mapping[str, str], body: bytes | None
+    ) -> HttpReply:
         key = (method, target.partition("version=")[0], body)
         if method in ("GET", "HEAD") or key in seen:
             return request(connection, method, target, headers, body)
@@ -29,16 +29,16 @@ def break_connections(*, is_stored: bool) -> None:
         raise ConnectionResetError
 
     def broken_upload(
-        connection: Connection, method: str, target: str, headers: Mapping[str, str], write_body: WriteBody
-    ) -> Reply:
+        connection: HttpConnection, method: str, target: str, headers: Mapping[str, str], write_body: WriteBody
+    ) -> HttpReply:
         # Every second upload is the repetition of the one before it.
         seen.symmetric_difference_update({"upload"})
         if "/archive" in target and "upload" in seen and not is_stored:
             raise ConnectionResetError
         return upload(connection, method, target, headers, write_body)
 
-    Connection.request = broken_request  # type: ignore[assignment]
-    Connection.upload = broken_upload  # type: ignore[assignment]
+    HttpConnection.request = broken_request  # type: ignore[assignment]
+    HttpConnection.upload = broken_upload  # type: ignore[assignment]
 
 
 if __name__ == "__main__":

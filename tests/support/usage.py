@@ -5,7 +5,7 @@ from pathlib import Path
 from prometheus_client.parser import text_string_to_metric_families
 
 from pyswarm.agent.host.usage.kernel import KernelCounters
-from pyswarm.agent.host.usage.sampler import RunningContainer, UsageSampler
+from pyswarm.agent.host.usage.sampler import SampledContainer, UsageSampler
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types.usage import RequestCounts
 
@@ -17,7 +17,7 @@ class SampledHost:
 
     def __init__(self, root: Path, clock: Clock) -> None:
         self._root = root
-        self.containers: dict[str, RunningContainer] = {}
+        self.containers: dict[str, SampledContainer] = {}
         self.requests: dict[str, RequestCounts] = {}
         self.sampler = UsageSampler(
             clock,
@@ -33,7 +33,7 @@ class SampledHost:
         write(self._root / "proc/meminfo", "MemTotal:   4096 kB\nMemFree:   10 kB\nMemAvailable:   1024 kB\n")
 
     def set_container(self, name: str, service_id: str, cpu_s: float, memory_bytes: int = MIB) -> None:
-        container = RunningContainer(f"id-{name}", 100 + len(self.containers), service_id)
+        container = SampledContainer(f"id-{name}", 100 + len(self.containers), service_id)
         container = self.containers.setdefault(name, container)
         path = f"system.slice/docker-{container.id}.scope"
         write(self._root / f"proc/{container.pid}/cgroup", f"0::/{path}\n")

@@ -10,9 +10,9 @@ from pyswarm.overlay.linux.netns import entered
 from pyswarm.overlay.linux.networks import Kernel
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.network import CreateVxlan, PutFdbSelf, PutNeighbour, SetLink, Underlay
-from pyswarm.overlay.types.wireguard import DeviceChange, Peer, tunnel_addr
+from pyswarm.overlay.types.wireguard import DeviceChange, WireguardPeer, tunnel_addr
 from pyswarm.overlay.wireguard.device import Device, why_unavailable
-from pyswarm.overlay.wireguard.keys import Keys, public_key
+from pyswarm.overlay.wireguard.keys import WireguardKeys, public_key
 from pyswarm.overlay.wireguard.plan import desired_tunnel
 from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
 
@@ -25,7 +25,7 @@ class Host:
     def __init__(self, number: int, netns: str) -> None:
         self.number, self.netns, self.mac = number, netns, f"02:42:0a:00:00:0{number}"
         directory = Path(f"/run/h{number}")
-        self.keys, self.device = Keys(directory / "key"), Device(directory)
+        self.keys, self.device = WireguardKeys(directory / "key"), Device(directory)
         self.reconciler = TunnelReconciler(self.device, PORT)
 
     def entry(self) -> NodeEntry:
@@ -92,7 +92,7 @@ def main() -> None:
     print("passed: rotation")
 
     many = {
-        public_key(bytes([1, number] * 16)): Peer(("fd00::1", PORT), (f"10.9.{number}.0/24",), 0)
+        public_key(bytes([1, number] * 16)): WireguardPeer(("fd00::1", PORT), (f"10.9.{number}.0/24",), 0)
         for number in range(250)
     }
     two.device.change(DeviceChange(put=many))

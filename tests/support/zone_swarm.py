@@ -22,7 +22,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.common.types.zone import Zone, ZoneHost, ZoneSpec
 from pyswarm.manager.resources.zones.loop import ZoneLoop
-from pyswarm.manager.resources.zones.protocol import Failure, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import Failure, RecordSet, ZoneReply, ZoneRequest
 from pyswarm.manager.resources.zones.status import zone_status
 from support.bind import KEY, ZONE
 from support.state_objects import add, service
@@ -53,13 +53,13 @@ class ZoneSwarm:
         self.clock = VirtualClock()
         self.store, _ = local_store(self.clock)
         self.records: dict[tuple[str, str], RecordSet] = {}
-        self.requests: list[Request] = []
+        self.requests: list[ZoneRequest] = []
         self.is_down = self.loses_answers = False
         #: The names whose changes the provider refuses.
         self.refused: set[str] = set()
         self._leader: asyncio.Task[None] | None = None
 
-    async def _provider(self, request: Request) -> Reply:
+    async def _provider(self, request: ZoneRequest) -> ZoneReply:
         self.requests.append(request)
         if self.is_down:
             raise Unavailable("connection refused")
@@ -71,7 +71,7 @@ class ZoneSwarm:
                 self.put(change.name, change.type, *change.after, ttl_s=60, is_proxied=change.is_proxied)
         if request.changes and self.loses_answers:
             raise Unavailable("no answer")
-        return Reply(before, failures=tuple(failures))
+        return ZoneReply(before, failures=tuple(failures))
 
     def put(self, name: str, kind: str, *values: str, ttl_s: int = 3600, is_proxied: bool = False) -> None:
         self.records[name, kind] = RecordSet(name, kind, tuple(sorted(values)), ttl_s, is_proxied)

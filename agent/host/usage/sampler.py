@@ -23,7 +23,7 @@ log = get_logger("agent")
 PAGE_BYTES = 128 * 1024
 
 
-class RunningContainer(NamedTuple):
+class SampledContainer(NamedTuple):
     """The container of a task."""
 
     id: str
@@ -37,8 +37,8 @@ class _Reading(NamedTuple):
 
     at_s: float
     host: Counters
-    containers: dict[RunningContainer, Counters]
-    unreadable: dict[RunningContainer, str]
+    containers: dict[SampledContainer, Counters]
+    unreadable: dict[SampledContainer, str]
     requests: Mapping[str, RequestCounts]
     disk_used_bytes: int
     disk_size_bytes: int
@@ -55,7 +55,7 @@ class UsageSampler:
         clock: Clock,
         kernel: KernelCounters,
         *,
-        containers: Callable[[], Sequence[RunningContainer]],
+        containers: Callable[[], Sequence[SampledContainer]],
         requests: Callable[[], Mapping[str, RequestCounts]],
         data_dirs: Callable[[], Sequence[str]],
     ) -> None:
@@ -66,7 +66,7 @@ class UsageSampler:
         self._data_dirs = data_dirs
         #: The leader's time minus the monotonic time. Until a leader asks, this host's clock stands in.
         self._offset_s = clock.now() - clock.monotonic()
-        self._cgroups: dict[RunningContainer, Cgroup] = {}
+        self._cgroups: dict[SampledContainer, Cgroup] = {}
         self._previous: _Reading | None = None
         self._has_warned = False
         #: Encoded, they take a third of the memory.
@@ -127,7 +127,7 @@ class UsageSampler:
     def _read(
         self,
         at_s: float,
-        containers: Sequence[RunningContainer],
+        containers: Sequence[SampledContainer],
         requests: Mapping[str, RequestCounts],
         data_dirs: Sequence[str],
     ) -> _Reading:

@@ -1,7 +1,7 @@
 """The jobs that look for damage in a repository, and delete from one that has it."""
 
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.backupstores.damage import DamagedFile, tells_of_damage
@@ -15,7 +15,7 @@ from pyswarm.proto import jobs as actions
 class CheckJobs:
     """``sources`` gives them room for restic's cache."""
 
-    def __init__(self, sources: Sources, repositories: Repositories) -> None:
+    def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
         self._sources = sources
         self._repositories = repositories
 

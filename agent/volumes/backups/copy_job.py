@@ -1,7 +1,7 @@
 """The job that copies backups from one repository to another."""
 
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
-from pyswarm.agent.volumes.backups.sources import Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.stores import Repositories
 from pyswarm.common.errors import PyswarmError
@@ -13,7 +13,7 @@ from pyswarm.proto import jobs as actions
 class CopyJob:
     """``sources`` gives it room for restic's cache."""
 
-    def __init__(self, sources: Sources, repositories: Repositories) -> None:
+    def __init__(self, sources: BackupSources, repositories: Repositories) -> None:
         self._sources = sources
         self._repositories = repositories
 

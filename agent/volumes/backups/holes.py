@@ -37,7 +37,7 @@ _ZERO_BLOCK = bytes(_BLOCK_BYTES)
 _SPECIAL_BITS = {1 << 23: 0o4000, 1 << 22: 0o2000, 1 << 20: 0o1000}
 
 
-class File(NamedTuple):
+class SnapshotFile(NamedTuple):
     """A file of a snapshot, and the ID of the tree that lists it."""
 
     path: str
@@ -72,9 +72,9 @@ class _Tree(msgspec.Struct):
     nodes: list[_Node]
 
 
-async def find(restic: Restic, snapshot_id: str) -> Counter[File]:
+async def find(restic: Restic, snapshot_id: str) -> Counter[SnapshotFile]:
     """The bytes of long runs of zeros in each file that has any."""
-    found: Counter[File] = Counter()
+    found: Counter[SnapshotFile] = Counter()
     async with restic.started(
         "find", "--no-lock", "--json", "--snapshot", snapshot_id, "--blob", _ZERO_BLOB
     ) as run:
@@ -87,18 +87,18 @@ async def find(restic: Restic, snapshot_id: str) -> Counter[File]:
     return found
 
 
-def _chunks(hits: Iterable[bytes]) -> Counter[File]:
-    found: Counter[File] = Counter()
+def _chunks(hits: Iterable[bytes]) -> Counter[SnapshotFile]:
+    found: Counter[SnapshotFile] = Counter()
     for text, count in Counter(hit.rstrip(b"[],\n") for hit in hits).items():
         if text:
             hit = msgspec.json.decode(b"{" + text, type=_Hit)
             # JSON has altered a name that is not UTF-8, so restic would not know the path.
             if "\ufffd" not in hit.path:
-                found[File(hit.path, hit.parent_tree)] += count * _CHUNK_BYTES
+                found[SnapshotFile(hit.path, hit.parent_tree)] += count * _CHUNK_BYTES
     return found
 
 
-def worthwhile(holes: Mapping[File, int], excess_bytes: int) -> dict[File, int]:
+def worthwhile(holes: Mapping[SnapshotFile, int], excess_bytes: int) -> dict[SnapshotFile, int]:
     """The files with large holes, and as many others as it takes to save ``excess_bytes``."""
     chosen = {}
     for file, hole_bytes in Counter(holes).most_common(_MAX_FILES):
@@ -109,7 +109,7 @@ def worthwhile(holes: Mapping[File, int], excess_bytes: int) -> dict[File, int]:
 
 
 async def write(
-    restic: Restic, snapshot_id: str, files: Iterable[File], root: Path, on_bytes: Callable[[int], None]
+    restic: Restic, snapshot_id: str, files: Iterable[SnapshotFile], root: Path, on_bytes: Callable[[int], None]
 ) -> None:
     """Adds the files to the rest of a snapshot, which is in ``root``, with their attributes and hard links."""
     trees: dict[str, dict[str, _Node]] = {}

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from pyswarm.agent.engine.pauses import PauseTooShort
 from pyswarm.agent.volumes.backups import copies
 from pyswarm.agent.volumes.backups.repository import VolumeRepository
-from pyswarm.agent.volumes.backups.sources import Frozen, Sources
+from pyswarm.agent.volumes.backups.sources import BackupSources, Frozen
 from pyswarm.agent.volumes.backups.together import Errors, noting
 from pyswarm.agent.volumes.jobs import Job, Jobs
 from pyswarm.agent.volumes.local.directories import flush, used_bytes
@@ -58,7 +58,7 @@ class BackupJobs:
     def __init__(
         self,
         volumes: HostVolumes,
-        sources: Sources,
+        sources: BackupSources,
         repositories: Repositories,
         identity: Callable[[], TLSIdentity],
     ) -> None:

@@ -44,7 +44,7 @@ class Frozen(NamedTuple):
     pause_s: float
 
 
-class Sources:
+class BackupSources:
     """Temporary files are on the disk of the volumes with a size."""
 
     def __init__(self, volumes: HostVolumes, pauses: EnginePauses, clock: Clock) -> None:

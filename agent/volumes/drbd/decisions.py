@@ -7,10 +7,19 @@ order there is no step, and orders are not kept across a restart of the daemon. 
 
 from enum import StrEnum
 
-from pyswarm.common.types.synchronous import Connection, Copy, Disk, Intent, Role, Roles, Stage, SyncOrder
+from pyswarm.common.types.synchronous import (
+    DrbdConnection,
+    DrbdCopy,
+    DrbdDisk,
+    Intent,
+    Role,
+    Roles,
+    Stage,
+    SyncOrder,
+)
 
 
-class Step(StrEnum):
+class DrbdStep(StrEnum):
     """What the agent does next."""
 
     #: Nothing, until the order or the copy changes.
@@ -58,23 +67,23 @@ class Step(StrEnum):
     SET_ASIDE = "set-aside"
 
 
-def next_step(node_id: str, order: SyncOrder, copy: Copy) -> Step:
+def next_step(node_id: str, order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
     """The step that brings this node's copy closer to the order."""
     state, roles = order.state, order.state.roles
     if state.is_restored or roles.generation < copy.roles.generation:
-        return Step.WAIT
+        return DrbdStep.WAIT
     if roles != copy.roles:
         # A former primary's disk may be full or read-only, and its writes must not stay frozen.
         is_deposed = node_id != roles.primary_id and copy.role is Role.PRIMARY
-        return _take_down(copy) if is_deposed and copy.error else Step.SAVE_ROLES
+        return _take_down(copy) if is_deposed and copy.error else DrbdStep.SAVE_ROLES
     if node_id != roles.primary_id and _has_diverged(node_id, copy):
-        return Step.SET_ASIDE if copy.role is Role.DOWN and not copy.is_mounted else _take_down(copy)
+        return DrbdStep.SET_ASIDE if copy.role is Role.DOWN and not copy.is_mounted else _take_down(copy)
     if node_id != roles.primary_id:
         return _as_standby(order, copy) if node_id == roles.standby_id else _as_former_host(order, copy)
     return _as_ordinary_volume(copy) if roles.stage is Stage.OFF else _as_primary(order, copy)
 
 
-def may_start_task(node_id: str, order: SyncOrder | None, copy: Copy) -> bool:
+def may_start_task(node_id: str, order: SyncOrder | None, copy: DrbdCopy) -> bool:
     """Whether a task or a job may begin to use the volume. Otherwise it waits, and must not mount the image."""
     is_latest = order is not None and order.state.roles.generation >= copy.roles.generation
     roles = order.state.roles if order is not None and is_latest else copy.roles
@@ -85,15 +94,15 @@ def may_start_task(node_id: str, order: SyncOrder | None, copy: Copy) -> bool:
     return roles.primary_id == node_id and is_writable and not is_leaving
 
 
-def release_step(copy: Copy) -> Step:
+def release_step(copy: DrbdCopy) -> DrbdStep:
     """The step towards a resource that is down, for a volume that is being removed or replaced."""
-    has_no_disk = copy.disk is Disk.DISKLESS and copy.connection is Connection.STANDALONE
+    has_no_disk = copy.disk is DrbdDisk.DISKLESS and copy.connection is DrbdConnection.STANDALONE
     if copy.is_suspended or has_no_disk:
         return _take_down(copy)
     if copy.role is Role.DOWN:
-        return Step.WAIT
+        return DrbdStep.WAIT
     if copy.role is Role.PRIMARY:
-        return Step.UNMOUNT if copy.is_mounted else Step.DEMOTE
+        return DrbdStep.UNMOUNT if copy.is_mounted else DrbdStep.DEMOTE
     return _take_down(copy)
 
 
@@ -105,98 +114,101 @@ def shared_secret(uid: str, roles: Roles) -> str:
 _HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
 
 
-def _as_primary(order: SyncOrder, copy: Copy) -> Step:
+def _as_primary(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
     state = order.state
     is_alone = state.roles.stage is Stage.ALONE
     if not copy.metadata_generation:
         if not (is_alone and copy.has_image):
-            return Step.WAIT
-        return _unmount(copy) if copy.is_mounted else Step.CREATE_METADATA
+            return DrbdStep.WAIT
+        return _unmount(copy) if copy.is_mounted else DrbdStep.CREATE_METADATA
     if copy.role is Role.DOWN:
-        return Step.UP
-    if copy.disk is Disk.DISKLESS:
-        uses_peer_disk = copy.connection is Connection.CONNECTED and copy.peer_disk is Disk.UP_TO_DATE
-        return Step.WAIT if copy.role is Role.PRIMARY and uses_peer_disk and not is_alone else _take_down(copy)
-    separates = state.intent is Intent.SEPARATE and copy.disk is Disk.UP_TO_DATE
-    if (is_alone or separates) and copy.connection is not Connection.STANDALONE:
-        return Step.DISCONNECT
+        return DrbdStep.UP
+    if copy.disk is DrbdDisk.DISKLESS:
+        uses_peer_disk = copy.connection is DrbdConnection.CONNECTED and copy.peer_disk is DrbdDisk.UP_TO_DATE
+        return DrbdStep.WAIT if copy.role is Role.PRIMARY and uses_peer_disk and not is_alone else _take_down(copy)
+    separates = state.intent is Intent.SEPARATE and copy.disk is DrbdDisk.UP_TO_DATE
+    if (is_alone or separates) and copy.connection is not DrbdConnection.STANDALONE:
+        return DrbdStep.DISCONNECT
     if state.intent is Intent.DEMOTE and copy.role is Role.PRIMARY and not copy.is_suspended:
-        return _unmount(copy) if copy.is_mounted else Step.DEMOTE
-    return Step.WAIT if state.intent in _HANDING_OVER else _serve(order, copy)
+        return _unmount(copy) if copy.is_mounted else DrbdStep.DEMOTE
+    return DrbdStep.WAIT if state.intent in _HANDING_OVER else _serve(order, copy)
 
 
-def _serve(order: SyncOrder, copy: Copy) -> Step:
+def _serve(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
     is_alone = order.state.roles.stage is Stage.ALONE
     if copy.role is Role.SECONDARY:
-        if is_alone and copy.disk in (Disk.INCONSISTENT, Disk.OUTDATED):
-            return Step.FORCE_PROMOTE
+        if is_alone and copy.disk in (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED):
+            return DrbdStep.FORCE_PROMOTE
         if is_alone or _has_every_write(copy):
-            return Step.PROMOTE
+            return DrbdStep.PROMOTE
     is_writable = copy.role is Role.PRIMARY and not copy.is_suspended
     if is_writable and not copy.is_mounted:
-        return Step.MOUNT
+        return DrbdStep.MOUNT
     if _should_connect(order, copy):
-        return Step.CONNECT
-    return Step.GROW if is_writable and copy.size_bytes < order.size_bytes else Step.WAIT
+        return DrbdStep.CONNECT
+    return DrbdStep.GROW if is_writable and copy.size_bytes < order.size_bytes else DrbdStep.WAIT
 
 
-def _has_every_write(copy: Copy) -> bool:
+def _has_every_write(copy: DrbdCopy) -> bool:
     """A primary whose disk has failed writes to the standby alone, and its metadata has no trace of that. DRBD
     also calls any disk up to date that connects to a peer without one. So both disks must have been compared."""
-    is_compared = copy.connection is Connection.CONNECTED and copy.peer_disk not in (Disk.UNKNOWN, Disk.DISKLESS)
-    return copy.disk is Disk.UP_TO_DATE and is_compared
+    is_compared = copy.connection is DrbdConnection.CONNECTED and copy.peer_disk not in (
+        DrbdDisk.UNKNOWN,
+        DrbdDisk.DISKLESS,
+    )
+    return copy.disk is DrbdDisk.UP_TO_DATE and is_compared
 
 
-def _has_diverged(node_id: str, copy: Copy) -> bool:
+def _has_diverged(node_id: str, copy: DrbdCopy) -> bool:
     is_earlier = 0 < copy.metadata_generation < copy.roles.diverged_generation
     return node_id != copy.roles.chosen_id and copy.has_image and is_earlier
 
 
-def _as_standby(order: SyncOrder, copy: Copy) -> Step:
+def _as_standby(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
     state, roles = order.state, order.state.roles
-    if copy.role is Role.PRIMARY or copy.disk is Disk.DISKLESS or copy.is_mounted:
+    if copy.role is Role.PRIMARY or copy.disk is DrbdDisk.DISKLESS or copy.is_mounted:
         return _take_down(copy)
     if not copy.has_image or copy.metadata_generation < max(roles.full_sync_generation, 1):
-        return Step.CREATE_METADATA if copy.role is Role.DOWN else _take_down(copy)
+        return DrbdStep.CREATE_METADATA if copy.role is Role.DOWN else _take_down(copy)
     if copy.role is Role.DOWN:
-        return Step.UP
+        return DrbdStep.UP
     if roles.stage is Stage.ALONE or state.intent in (Intent.TAKE_OVER, Intent.FORCE):
-        return Step.WAIT if copy.connection is Connection.STANDALONE else Step.DISCONNECT
+        return DrbdStep.WAIT if copy.connection is DrbdConnection.STANDALONE else DrbdStep.DISCONNECT
     if copy.size_bytes < order.size_bytes:
-        return Step.GROW
-    return Step.CONNECT_AS_STANDBY if _should_connect(order, copy) else Step.WAIT
+        return DrbdStep.GROW
+    return DrbdStep.CONNECT_AS_STANDBY if _should_connect(order, copy) else DrbdStep.WAIT
 
 
-def _should_connect(order: SyncOrder, copy: Copy) -> bool:
+def _should_connect(order: SyncOrder, copy: DrbdCopy) -> bool:
     is_wanted = order.state.roles.stage is Stage.PAIRED and order.state.intent is Intent.NONE
-    return is_wanted and copy.connection is Connection.STANDALONE
+    return is_wanted and copy.connection is DrbdConnection.STANDALONE
 
 
-def _as_former_host(order: SyncOrder, copy: Copy) -> Step:
+def _as_former_host(order: SyncOrder, copy: DrbdCopy) -> DrbdStep:
     if copy.role is not Role.DOWN or copy.is_mounted:
         return _take_down(copy)
     is_replaced = order.state.is_current or order.state.roles.stage is Stage.OFF
-    return Step.REMOVE_COPY if is_replaced and (copy.has_image or copy.metadata_generation) else Step.WAIT
+    return DrbdStep.REMOVE_COPY if is_replaced and (copy.has_image or copy.metadata_generation) else DrbdStep.WAIT
 
 
-def _as_ordinary_volume(copy: Copy) -> Step:
+def _as_ordinary_volume(copy: DrbdCopy) -> DrbdStep:
     if not copy.metadata_generation:
-        return Step.WAIT
+        return DrbdStep.WAIT
     if copy.is_mounted:
         return _unmount(copy)
-    return Step.REMOVE_METADATA if copy.role is Role.DOWN else Step.DOWN
+    return DrbdStep.REMOVE_METADATA if copy.role is Role.DOWN else DrbdStep.DOWN
 
 
-def _unmount(copy: Copy) -> Step:
-    return Step.WAIT_FOR_TASKS if copy.is_in_use else Step.UNMOUNT
+def _unmount(copy: DrbdCopy) -> DrbdStep:
+    return DrbdStep.WAIT_FOR_TASKS if copy.is_in_use else DrbdStep.UNMOUNT
 
 
-def _take_down(copy: Copy) -> Step:
+def _take_down(copy: DrbdCopy) -> DrbdStep:
     """Ends a resource whose writes may be frozen. They must fail, so I/O resumes only without disk and peer."""
-    if copy.connection is not Connection.STANDALONE:
-        return Step.DISCONNECT
-    if copy.role is Role.PRIMARY and copy.disk is not Disk.DISKLESS:
-        return Step.DETACH
+    if copy.connection is not DrbdConnection.STANDALONE:
+        return DrbdStep.DISCONNECT
+    if copy.role is Role.PRIMARY and copy.disk is not DrbdDisk.DISKLESS:
+        return DrbdStep.DETACH
     if copy.is_suspended:
-        return Step.RESUME_IO
-    return Step.EVICT if copy.is_mounted else Step.DOWN
+        return DrbdStep.RESUME_IO
+    return DrbdStep.EVICT if copy.is_mounted else DrbdStep.DOWN

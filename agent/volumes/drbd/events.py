@@ -2,15 +2,15 @@
 
 from typing import NamedTuple
 
-from pyswarm.common.types.synchronous import Connection, Disk, Role
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdDisk, Role
 
-_CONNECTIONS = {"StandAlone": Connection.STANDALONE, "Connected": Connection.CONNECTED}
+_CONNECTIONS = {"StandAlone": DrbdConnection.STANDALONE, "Connected": DrbdConnection.CONNECTED}
 _DISKS = {
-    "Diskless": Disk.DISKLESS,
-    "Inconsistent": Disk.INCONSISTENT,
-    "Outdated": Disk.OUTDATED,
-    "Consistent": Disk.CONSISTENT,
-    "UpToDate": Disk.UP_TO_DATE,
+    "Diskless": DrbdDisk.DISKLESS,
+    "Inconsistent": DrbdDisk.INCONSISTENT,
+    "Outdated": DrbdDisk.OUTDATED,
+    "Consistent": DrbdDisk.CONSISTENT,
+    "UpToDate": DrbdDisk.UP_TO_DATE,
 }
 _KIB = 1024
 
@@ -20,11 +20,11 @@ class Resource(NamedTuple):
 
     role: Role = Role.DOWN
     is_suspended: bool = False
-    connection: Connection = Connection.STANDALONE
+    connection: DrbdConnection = DrbdConnection.STANDALONE
     #: None until the resource has a device.
     minor: int | None = None
-    disk: Disk = Disk.UNKNOWN
-    peer_disk: Disk = Disk.UNKNOWN
+    disk: DrbdDisk = DrbdDisk.UNKNOWN
+    peer_disk: DrbdDisk = DrbdDisk.UNKNOWN
     size_bytes: int = 0
     out_of_sync_bytes: int = 0
 
@@ -43,10 +43,10 @@ def resource_in(text: str, name: str) -> Resource:
         return Resource(
             role=Role(objects["resource"]["role"].lower()),
             is_suspended=objects["resource"]["suspended"] != "no",
-            connection=_CONNECTIONS.get(objects["connection"]["connection"], Connection.CONNECTING),
+            connection=_CONNECTIONS.get(objects["connection"]["connection"], DrbdConnection.CONNECTING),
             minor=int(device["minor"]) if device else None,
-            disk=_DISKS.get(device.get("disk", "Diskless"), Disk.UNKNOWN),
-            peer_disk=_DISKS.get(peer.get("peer-disk", ""), Disk.UNKNOWN),
+            disk=_DISKS.get(device.get("disk", "Diskless"), DrbdDisk.UNKNOWN),
+            peer_disk=_DISKS.get(peer.get("peer-disk", ""), DrbdDisk.UNKNOWN),
             size_bytes=int(device.get("size", 0)) * _KIB,
             out_of_sync_bytes=int(peer.get("out-of-sync", 0)) * _KIB,
         )

@@ -19,7 +19,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.durable import remove_durably, write_durably
-from pyswarm.common.types.synchronous import Copy, Roles, SyncOrder
+from pyswarm.common.types.synchronous import DrbdCopy, Roles, SyncOrder
 from pyswarm.common.volumes.names import on_host
 
 log = get_logger("volumes")
@@ -73,14 +73,14 @@ class CopyFiles:
         is_ordinary = store.has(name) and not store.is_replicated(name) and store.get(name).is_complete
         return is_ordinary and self.roles.primary_id == self._node_id
 
-    def read(self) -> Copy:
+    def read(self) -> DrbdCopy:
         """The copy without DRBD's fields. Touches nothing in the volume's file system, which may be frozen."""
         record = self.record()
         if record is None and not self.is_adoptable():
-            return Copy(roles=self.roles)
+            return DrbdCopy(roles=self.roles)
         mounts, has_image = mounts_of(self.paths.mount_point), self.paths.image.exists()
         image_bytes = self.paths.image.stat().st_size if has_image else 0
-        return Copy(
+        return DrbdCopy(
             roles=self.roles,
             has_image=has_image,
             metadata_generation=record.generation if record is not None else 0,

@@ -7,14 +7,14 @@ from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.drbd.decisions import Step, may_start_task, next_step, release_step
-from pyswarm.agent.volumes.drbd.steps import NotYet, Steps
+from pyswarm.agent.volumes.drbd.decisions import DrbdStep, may_start_task, next_step, release_step
+from pyswarm.agent.volumes.drbd.steps import DrbdSteps, NotYet
 from pyswarm.common.errors import PyswarmError, VolumeInUse
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types.synchronous import Connection, Copy, SyncOrder, SyncReport
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, SyncOrder, SyncReport
 
 log = get_logger("volumes")
 
@@ -22,16 +22,16 @@ log = get_logger("volumes")
 _PROGRESS_POLL_S, _TASKS_POLL_S, _IDLE_POLL_S = 2.0, 0.5, 30.0
 _REPEAT_FIRST_S, _REPEAT_LONGEST_S = 0.2, 5.0
 #: These hang if the device freezes meanwhile.
-_FILE_SYSTEM_STEPS = (Step.MOUNT, Step.UNMOUNT, Step.EVICT, Step.GROW)
+_FILE_SYSTEM_STEPS = (DrbdStep.MOUNT, DrbdStep.UNMOUNT, DrbdStep.EVICT, DrbdStep.GROW)
 #: These are taken beside a step that hangs, as only they can end the freeze.
-_THAWING_STEPS = (Step.SAVE_ROLES, Step.CONNECT, Step.DISCONNECT, Step.DETACH, Step.RESUME_IO)
+_THAWING_STEPS = (DrbdStep.SAVE_ROLES, DrbdStep.CONNECT, DrbdStep.DISCONNECT, DrbdStep.DETACH, DrbdStep.RESUME_IO)
 
 
 class VolumeLoop:
     """``on_report`` is called when ``report`` has changed."""
 
     def __init__(
-        self, node_id: str, steps: Steps, clock: Clock, tasks: TaskGroupOwner, on_report: Callable[[], None]
+        self, node_id: str, steps: DrbdSteps, clock: Clock, tasks: TaskGroupOwner, on_report: Callable[[], None]
     ) -> None:
         self._node_id = node_id
         self.steps = steps
@@ -44,9 +44,9 @@ class VolumeLoop:
         self.report: SyncReport | None = None
         self._woken = asyncio.Event()
         self._running: asyncio.Task[None] | None = None
-        self._failure: tuple[Step, str] | None = None
-        self._backoffs = defaultdict[Step, Backoff](lambda: Backoff(_REPEAT_FIRST_S, _REPEAT_LONGEST_S))
-        self._due_s: dict[Step, float] = {}
+        self._failure: tuple[DrbdStep, str] | None = None
+        self._backoffs = defaultdict[DrbdStep, Backoff](lambda: Backoff(_REPEAT_FIRST_S, _REPEAT_LONGEST_S))
+        self._due_s: dict[DrbdStep, float] = {}
         self._releasing = asyncio.Lock()
         #: Exists during ``released``, and is done once the resource is down.
         self._release: asyncio.Future[None] | None = None
@@ -108,15 +108,15 @@ class VolumeLoop:
         if release is not None:
             step = release_step(copy)
         else:
-            step = next_step(self._node_id, order, self._with_error(copy)) if order is not None else Step.WAIT
-        if step is Step.WAIT:
+            step = next_step(self._node_id, order, self._with_error(copy)) if order is not None else DrbdStep.WAIT
+        if step is DrbdStep.WAIT:
             self._failure = None
         self._publish(order, copy)
         if release is not self._release or _goal(order) != _goal(self.order):
             return 0
         if is_busy and step not in _THAWING_STEPS:
             return _IDLE_POLL_S
-        if step in (Step.WAIT, Step.WAIT_FOR_TASKS):
+        if step in (DrbdStep.WAIT, DrbdStep.WAIT_FOR_TASKS):
             return self._rest(step, copy)
         # A step that succeeds can be due again at once, as when DRBD drops each connection.
         if (left_s := self._due_s.get(step, 0) - self._clock.monotonic()) > 0:
@@ -128,16 +128,16 @@ class VolumeLoop:
         await self._take(step, order)
         return 0
 
-    def _rest(self, step: Step, copy: Copy) -> float:
-        if step is Step.WAIT_FOR_TASKS:
+    def _rest(self, step: DrbdStep, copy: DrbdCopy) -> float:
+        if step is DrbdStep.WAIT_FOR_TASKS:
             return _TASKS_POLL_S
         self._end_release()
-        if copy.connection is not Connection.CONNECTING:
+        if copy.connection is not DrbdConnection.CONNECTING:
             self._forget_repetitions()
-        is_resynchronizing = copy.connection is Connection.CONNECTED and copy.out_of_sync_bytes
+        is_resynchronizing = copy.connection is DrbdConnection.CONNECTED and copy.out_of_sync_bytes
         return _PROGRESS_POLL_S if is_resynchronizing else _IDLE_POLL_S
 
-    async def _take(self, step: Step, order: SyncOrder | None) -> None:
+    async def _take(self, step: DrbdStep, order: SyncOrder | None) -> None:
         name, is_release = self.files.name, self._release is not None
         try:
             await self.steps.take(step, order or SyncOrder())
@@ -157,10 +157,10 @@ class VolumeLoop:
                 self._failure = None
         self._due_s[step] = self._clock.monotonic() + self._backoffs[step].next_s()
 
-    def _with_error(self, copy: Copy) -> Copy:
+    def _with_error(self, copy: DrbdCopy) -> DrbdCopy:
         return replace(copy, error=self._failure[1] if self._failure is not None else "")
 
-    def _publish(self, order: SyncOrder | None, copy: Copy) -> None:
+    def _publish(self, order: SyncOrder | None, copy: DrbdCopy) -> None:
         report = SyncReport(
             uid=self.files.uid,
             name=self.files.name,

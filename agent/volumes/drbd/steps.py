@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 from msgspec.structs import replace
 
 from pyswarm.agent.engine import Engine, NoSuchContainer
-from pyswarm.agent.volumes.drbd.decisions import Step, shared_secret
+from pyswarm.agent.volumes.drbd.decisions import DrbdStep, shared_secret
 from pyswarm.agent.volumes.drbd.events import Resource
 from pyswarm.agent.volumes.drbd.files import CopyFiles
 from pyswarm.agent.volumes.drbd.handler import FenceHandler
@@ -24,7 +24,15 @@ from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.system.programs import run_program
 from pyswarm.common.types import VolumeInfo
-from pyswarm.common.types.synchronous import Connection, Copy, Disk, FenceAnswer, FenceRequest, SyncOrder, Verdict
+from pyswarm.common.types.synchronous import (
+    DrbdConnection,
+    DrbdCopy,
+    DrbdDisk,
+    FenceAnswer,
+    FenceRequest,
+    FenceVerdict,
+    SyncOrder,
+)
 
 log = get_logger("volumes")
 
@@ -45,7 +53,7 @@ class Fencing(Protocol):
         ...
 
 
-class Host(NamedTuple):
+class DrbdHost(NamedTuple):
     """What the steps of all volumes work with."""
 
     node_id: str
@@ -56,22 +64,22 @@ class Host(NamedTuple):
     managers: Fencing
 
 
-class Steps:
+class DrbdSteps:
     """One method runs at a time. They raise PyswarmError and OSError.
 
     Those that end a frozen resource take no lock, as a job may hold the volume's lock while it hangs.
     """
 
-    def __init__(self, host: Host, files: CopyFiles) -> None:
+    def __init__(self, host: DrbdHost, files: CopyFiles) -> None:
         self._host = host
         self._drbd = host.drbd
         self._store = host.volumes.store
         self.files = files
         self.resource_name = _RESOURCE_PREFIX + files.uid
         self._resource = Resource()
-        self._on_disk: Copy | None = None
+        self._on_disk: DrbdCopy | None = None
 
-    async def read(self) -> Copy:
+    async def read(self) -> DrbdCopy:
         """The copy as it is now."""
         resource = self._resource = await self._drbd.read(self.resource_name)
         try:
@@ -92,29 +100,29 @@ class Steps:
             out_of_sync_bytes=resource.out_of_sync_bytes,
         )
 
-    async def take(self, step: Step, order: SyncOrder) -> None:
+    async def take(self, step: DrbdStep, order: SyncOrder) -> None:
         """Carries out a step that was chosen for the last reading."""
         drbd = self._drbd
-        actions: dict[Step, Callable[[], Awaitable[None]]] = {
-            Step.SAVE_ROLES: lambda: self.files.save_roles(order.state.roles),
-            Step.CREATE_METADATA: lambda: self._create_metadata(order),
-            Step.UP: self._up,
-            Step.CONNECT: lambda: self._connect(order, discards_data=False),
-            Step.CONNECT_AS_STANDBY: lambda: self._connect(order, discards_data=True),
-            Step.DISCONNECT: lambda: drbd.disconnect(self.resource_name),
-            Step.PROMOTE: lambda: drbd.promote(self._minor, force=False),
-            Step.FORCE_PROMOTE: lambda: drbd.promote(self._minor, force=True),
-            Step.DEMOTE: lambda: drbd.demote(self._minor),
-            Step.MOUNT: self._mount,
-            Step.UNMOUNT: self._unmount,
-            Step.DETACH: lambda: drbd.detach(self._minor),
-            Step.RESUME_IO: lambda: drbd.resume_io(self._minor),
-            Step.EVICT: self._evict,
-            Step.DOWN: self._down,
-            Step.GROW: lambda: self._grow(order.size_bytes),
-            Step.REMOVE_METADATA: self._remove_metadata,
-            Step.REMOVE_COPY: self._remove_copy,
-            Step.SET_ASIDE: lambda: self._set_aside("unsent" if order.state.roles.primary_id else "standby"),
+        actions: dict[DrbdStep, Callable[[], Awaitable[None]]] = {
+            DrbdStep.SAVE_ROLES: lambda: self.files.save_roles(order.state.roles),
+            DrbdStep.CREATE_METADATA: lambda: self._create_metadata(order),
+            DrbdStep.UP: self._up,
+            DrbdStep.CONNECT: lambda: self._connect(order, discards_data=False),
+            DrbdStep.CONNECT_AS_STANDBY: lambda: self._connect(order, discards_data=True),
+            DrbdStep.DISCONNECT: lambda: drbd.disconnect(self.resource_name),
+            DrbdStep.PROMOTE: lambda: drbd.promote(self._minor, force=False),
+            DrbdStep.FORCE_PROMOTE: lambda: drbd.promote(self._minor, force=True),
+            DrbdStep.DEMOTE: lambda: drbd.demote(self._minor),
+            DrbdStep.MOUNT: self._mount,
+            DrbdStep.UNMOUNT: self._unmount,
+            DrbdStep.DETACH: lambda: drbd.detach(self._minor),
+            DrbdStep.RESUME_IO: lambda: drbd.resume_io(self._minor),
+            DrbdStep.EVICT: self._evict,
+            DrbdStep.DOWN: self._down,
+            DrbdStep.GROW: lambda: self._grow(order.size_bytes),
+            DrbdStep.REMOVE_METADATA: self._remove_metadata,
+            DrbdStep.REMOVE_COPY: self._remove_copy,
+            DrbdStep.SET_ASIDE: lambda: self._set_aside("unsent" if order.state.roles.primary_id else "standby"),
         }
         await actions[step]()
 
@@ -153,7 +161,7 @@ class Steps:
             answer = await self._host.managers.fence(request)
         except PyswarmError as exc:
             raise NotYet(f"the managers cannot be asked: {exc}") from exc
-        if answer.verdict is not Verdict.GRANTED:
+        if answer.verdict is not FenceVerdict.GRANTED:
             raise NotYet("the managers do not let it connect yet")
         port, secret = replication_port(roles.resource), shared_secret(order.uid, roles)
         own, peer = f"{order.address}:{port}", f"{order.peer_address}:{port}"
@@ -214,7 +222,7 @@ class Steps:
             await self._store.mark(files.name, size_bytes=size_bytes)
 
     async def _resize(self, size_bytes: int) -> None:
-        is_connected = self._resource.connection is Connection.CONNECTED
+        is_connected = self._resource.connection is DrbdConnection.CONNECTED
         if is_connected and self._resource.out_of_sync_bytes:
             raise NotYet("it grows after the resynchronization")
         await self._drbd.resize(self._minor, is_connected=is_connected)
@@ -233,13 +241,13 @@ class Steps:
                 await self._remove_from_engine()
                 await self._store.remove(name, is_released=True)
 
-    async def keep_data(self, disk: Disk) -> None:
+    async def keep_data(self, disk: DrbdDisk) -> None:
         """Makes an ordinary volume of a copy whose resource is down, and whose disk was in that state. A standby
         may be all that is left of its swarm, so it becomes ``NAME-standby`` unless it is unusable."""
         files = self.files
         if files.record() is not None and self._store.get(files.name).is_complete:
             remove_drbd_files(files.paths)
-        elif disk is Disk.INCONSISTENT:
+        elif disk is DrbdDisk.INCONSISTENT:
             await self._remove_copy()
         elif files.record() is not None:
             await self._set_aside("standby")

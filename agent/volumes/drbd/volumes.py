@@ -12,7 +12,7 @@ from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.drbd.files import CopyFiles, Saved, saved_volumes
 from pyswarm.agent.volumes.drbd.handler import FenceHandler
 from pyswarm.agent.volumes.drbd.loop import VolumeLoop
-from pyswarm.agent.volumes.drbd.steps import Fencing, Host, Steps
+from pyswarm.agent.volumes.drbd.steps import DrbdHost, DrbdSteps, Fencing
 from pyswarm.agent.volumes.drbd.tools import Drbd
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.local.replicas import NotPrimary, Replicas
@@ -21,7 +21,15 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, wait_at_most
 from pyswarm.common.runtime.backoff import Backoff
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
-from pyswarm.common.types.synchronous import Copy, FenceRequest, Role, Stage, SyncOrder, SyncReport, Verdict
+from pyswarm.common.types.synchronous import (
+    DrbdCopy,
+    FenceRequest,
+    FenceVerdict,
+    Role,
+    Stage,
+    SyncOrder,
+    SyncReport,
+)
 from pyswarm.common.volumes.settings import VOLUME_NAME
 
 log = get_logger("volumes")
@@ -33,7 +41,7 @@ _LEAVE_TIMEOUT_S = 60.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.2, 2.0
 
 
-class Managers(Fencing, Protocol):
+class LeaderConnection(Fencing, Protocol):
     """The leader, wherever it is."""
 
     async def report(self, reports: Sequence[SyncReport]) -> None:
@@ -49,12 +57,14 @@ class SynchronousVolumes(Replicas):
         node_id: str,
         engine: Engine,
         volumes: HostVolumes,
-        managers: Managers,
+        managers: LeaderConnection,
         clock: Clock,
         drbd: Drbd | None = None,
     ) -> None:
         drbd = drbd or Drbd()
-        self._host = Host(node_id, engine, volumes, drbd, FenceHandler(self._may_go_on, drbd.run_dir), managers)
+        self._host = DrbdHost(
+            node_id, engine, volumes, drbd, FenceHandler(self._may_go_on, drbd.run_dir), managers
+        )
         self._store = volumes.store
         self._store.replicas = self
         self._managers = managers
@@ -82,7 +92,7 @@ class SynchronousVolumes(Replicas):
         self._loops, self._runs, self._is_watching = {}, {}, False
 
     def _add(self, uid: str, saved: Saved) -> None:
-        steps = Steps(self._host, CopyFiles(self._store, self._host.node_id, uid, saved))
+        steps = DrbdSteps(self._host, CopyFiles(self._store, self._host.node_id, uid, saved))
         loop = self._loops[uid] = VolumeLoop(self._host.node_id, steps, self._clock, self._tasks, self._on_report)
         self._runs[uid] = self._tasks.spawn(loop.run(), saved.name)
         if not self._is_watching:
@@ -108,7 +118,7 @@ class SynchronousVolumes(Replicas):
                 loop.take_order(by_uid.get(uid))
         self.report()
 
-    def _is_gone(self, copy: Copy) -> bool:
+    def _is_gone(self, copy: DrbdCopy) -> bool:
         """Whether only the roles of a removed volume are left."""
         is_removed = copy.roles.stage is Stage.OFF and copy.roles.primary_id in ("", self._host.node_id)
         return is_removed and not copy.has_image and not copy.metadata_generation and copy.role is Role.DOWN
@@ -166,10 +176,10 @@ class SynchronousVolumes(Replicas):
                 verdict = (await self._managers.fence(FenceRequest(uid=uid))).verdict
             except PyswarmError as exc:
                 log.warning("writes wait for the managers", uid=uid, reason=str(exc))
-                verdict = Verdict.RETRY
-            if verdict is not Verdict.RETRY:
+                verdict = FenceVerdict.RETRY
+            if verdict is not FenceVerdict.RETRY:
                 log.info("the managers have answered DRBD's handler", uid=uid, verdict=verdict.value)
-                return verdict is Verdict.GRANTED
+                return verdict is FenceVerdict.GRANTED
             with suppress(PyswarmError):
                 # A promotion is repeated, and the loop cannot report until it has failed.
                 if (await self._host.drbd.read(loop.steps.resource_name)).role is not Role.PRIMARY:

@@ -31,7 +31,7 @@ _OUTDATED_NS = 86_401_000_000_001
 _MAX_PATH_BYTES = 64 * 1024
 
 
-class Baseline:
+class InitialListing:
     """The files of a directory before its first round. It is in a file, as a volume may have millions.
 
     Against an empty one, all files have changed.

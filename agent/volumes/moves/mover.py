@@ -18,7 +18,7 @@ from pyswarm.agent.volumes.local.directories import flush, used_bytes
 from pyswarm.agent.volumes.local.floor import Floor
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.moves import rsync
-from pyswarm.agent.volumes.moves.changed import Baseline
+from pyswarm.agent.volumes.moves.changed import InitialListing
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.labels import VOLUME_LABEL
@@ -55,7 +55,7 @@ class Mover:
         self._paths = volumes.paths
         self._floor = Floor(volumes.store, clock)
         #: By the volume's name. Without one, as after a restart, the last round reads all files.
-        self._baselines: dict[str, Baseline] = {}
+        self._baselines: dict[str, InitialListing] = {}
 
     def register(self, jobs: Jobs) -> None:
         """Has ``jobs`` hand the orders of moves to this object."""
@@ -79,7 +79,7 @@ class Mover:
         files = await self._source_files(moved, tasks_may_run=True)
         self._baselines.pop(moved.name, None)
         if not files.is_file:
-            self._keep_baseline(moved.name, await Baseline.of(files.path))
+            self._keep_baseline(moved.name, await InitialListing.of(files.path))
         size_bytes = await used_bytes(files.path, files.excluded)
         return MovedVolume(name=moved.name, mount_point=moved.mount_point, used_bytes=size_bytes)
 
@@ -105,7 +105,7 @@ class Mover:
         else:
             require_program("rsync")
             self._baselines.pop(name, None)
-            self._keep_baseline(name, await Baseline.of(directory))
+            self._keep_baseline(name, await InitialListing.of(directory))
         return MovedVolume(
             name=name,
             options=info.options,
@@ -114,7 +114,7 @@ class Mover:
             used_bytes=usage.used_bytes if usage is not None else await used_bytes(directory),
         )
 
-    def _keep_baseline(self, name: str, baseline: Baseline) -> None:
+    def _keep_baseline(self, name: str, baseline: InitialListing) -> None:
         self._baselines[name] = baseline
         if len(self._baselines) > _MAX_BASELINES:
             del self._baselines[next(iter(self._baselines))]

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.agent.volumes.local.directories import file_sizes
-from pyswarm.agent.volumes.moves.changed import Baseline, receive_changed
+from pyswarm.agent.volumes.moves.changed import InitialListing, receive_changed
 from pyswarm.agent.volumes.paths.files import Files
 from pyswarm.common.errors import FailedPrecondition, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
@@ -69,7 +69,7 @@ async def send(
     *,
     is_first: bool,
     is_last: bool,
-    baseline: Baseline | None = None,
+    baseline: InitialListing | None = None,
 ) -> None:
     """Makes the receiver's directory the same as this one. A round goes by size and time, and leaves files that
     change meanwhile to the next. The last one also compares the contents of all files that have changed since the
@@ -78,7 +78,7 @@ async def send(
     if is_last and files.is_file:
         await stream.write(os.fsencode(name) + b"\0\0")
     elif is_last:
-        await (baseline or Baseline(directory)).send_changed(stream)
+        await (baseline or InitialListing(directory)).send_changed(stream)
     argv = [
         *_WITH_SOCKET,
         require_program("rsync"),

@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 from pyswarm.agent.engine import Engine
 from pyswarm.agent.volumes.paths.exchange import Exchange
 from pyswarm.agent.volumes.paths.files import Files
-from pyswarm.agent.volumes.paths.inspection import HostTables, Inspector, Probe, Seen, guess, probe
+from pyswarm.agent.volumes.paths.inspection import HostTables, Inspector, PathProbe, Seen, guess, probe
 from pyswarm.agent.volumes.paths.names import key_of
 from pyswarm.agent.volumes.paths.staging import Staging, entry_of
 from pyswarm.common.docker.recorded_paths import FILE_LABEL, is_within
@@ -70,7 +70,7 @@ class HostPaths:
         self._inspector = inspector
         self._notes = notes
         self._space = space
-        self._probes = _Calls[Probe]()
+        self._probes = _Calls[PathProbe]()
         self._tables = _Calls[HostTables]()
         self._exchanging = asyncio.Lock()
 
@@ -100,7 +100,7 @@ class HostPaths:
 
         return await run_in_own_thread(judge_all, "paths")
 
-    def _probe(self, path: str) -> Probe:
+    def _probe(self, path: str) -> PathProbe:
         found = probe(path)
         with suppress(OSError):
             free_bytes, floor_bytes = self._space(Path(found.real))

@@ -29,7 +29,7 @@ from pyswarm.common.types.replacement import KEPT_DIRECTORY
 _NO_LOGIN = ("nologin", "false")
 
 
-class Probe(NamedTuple):
+class PathProbe(NamedTuple):
     """What the file system says about a path. ``real`` is where its links lead."""
 
     path: str
@@ -80,11 +80,11 @@ class Seen(NamedTuple):
         return self.gap or ("is missing" if self.info.state is PathState.MISSING else "")
 
 
-def probe(path: str) -> Probe:
+def probe(path: str) -> PathProbe:
     """Asks the file system about a path. ``free_bytes`` is left at 0."""
     real = os.path.realpath(path)
     state, mode = _state_and_mode(real)
-    return Probe(
+    return PathProbe(
         path=path,
         real=real,
         state=state,
@@ -126,7 +126,7 @@ class Inspector:
         own = [os.path.realpath(directory) for directory in self.own() if directory]
         return HostTables(mounts, unmounted, own, homes)
 
-    def judge(self, found: Probe, tables: HostTables) -> Seen:
+    def judge(self, found: PathProbe, tables: HostTables) -> Seen:
         """Returns what a probe means for backups and restores."""
         real = found.real
         holder = _holder(real, tables.mounts)
@@ -151,7 +151,7 @@ class Inspector:
         gap = next((_not_mounted(real, entry) for entry in absent if _hides_data(entry, real, found.state)), "")
         return Seen(info, files, escaped(gap), found.has_exchange_directory and holder.point == real)
 
-    def _why_left_out(self, found: Probe, holder: MountEntry, tables: HostTables) -> str:
+    def _why_left_out(self, found: PathProbe, holder: MountEntry, tables: HostTables) -> str:
         if reason := self.rule(found.path, tables.own, tables.homes):
             return reason
         if found.real != found.path and (reason := self.rule(found.real, tables.own, tables.homes)):
@@ -202,7 +202,7 @@ def _holder(path: str, mounts: Sequence[MountEntry]) -> MountEntry:
     return max(above, key=lambda mount: len(mount.point), default=MountEntry("/", "", ""))
 
 
-def _hidden(found: Probe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:
+def _hidden(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> tuple[Path, ...]:
     """Returns where pyswarm may have directories of its own in the path."""
     if not stat.S_ISDIR(found.mode):
         return ()
@@ -245,7 +245,7 @@ def _hides_data(entry: MountEntry, path: str, state: PathState) -> bool:
     return not entry.is_network and "noauto" not in entry.options
 
 
-def _why_fixed(found: Probe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
+def _why_fixed(found: PathProbe, holder: MountEntry, inside: Sequence[MountEntry]) -> str:
     """Why no other data can take the path's place."""
     if inside:
         return f"contains the mount point {inside[0].point}"

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
-from pyswarm.agent.volumes.replication.records import Held, Received, Record, Records
+from pyswarm.agent.volumes.replication.records import Received, RecordedFileSystem, Records, ReplicaRecord
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
 from pyswarm.common.system.programs import run_program
@@ -101,7 +101,7 @@ class Copies:
         else:
             await self._accept(copy, received)
 
-    async def _accept(self, copy: Held, received: Received) -> None:
+    async def _accept(self, copy: RecordedFileSystem, received: Received) -> None:
         """Makes the snapshot the one that counts, and deletes all others of the volume."""
         record = replace(copy.record, received=received, pending=None)
         await self._trim(await self._records.write(copy.key, record))
@@ -127,7 +127,7 @@ class Copies:
             if copy.record.pending is not None:
                 await self._records.write(copy.key, replace(copy.record, pending=None))
 
-    async def _final(self, uid: str) -> Held | None:
+    async def _final(self, uid: str) -> RecordedFileSystem | None:
         """The newest copy. No snapshot that arrives later completes a set that it would have belonged to."""
         async with self._settling:
             await self._settle(uid)
@@ -149,7 +149,7 @@ class Copies:
             await self._store.mark(copy.key, is_unused=True)
             await self._store.rename(copy.key, order.name)
             await self._store.set_complete(order.name)
-            live = Held(order.name, record, is_live=True)
+            live = RecordedFileSystem(order.name, record, is_live=True)
         await self._trim(await self._records.write(live.key, replace(live.record, received=None)))
         await self.drop(order.uid)
         return live.epoch
@@ -170,7 +170,7 @@ class Copies:
             await self._store.mark(copy.key, is_salvaged=True)
             await self._store.rename(copy.key, name)
             await self._store.set_complete(name)
-            await self._trim(Held(name, replace(copy.record, received=None), is_live=True))
+            await self._trim(RecordedFileSystem(name, replace(copy.record, received=None), is_live=True))
         await self.drop(uid)
         return name
 
@@ -183,10 +183,10 @@ class Copies:
             async with self._store.lock(key):
                 await self._store.remove(key)
 
-    def _newest(self, uid: str) -> Held | None:
+    def _newest(self, uid: str) -> RecordedFileSystem | None:
         return next((copy for copy in self._records.copies(uid) if copy.record.received is not None), None)
 
-    def _latest(self, uid: str) -> Held | None:
+    def _latest(self, uid: str) -> RecordedFileSystem | None:
         """The copy with the last snapshot that arrived, be it pending."""
         pending = (copy for copy in self._records.copies(uid) if copy.record.pending is not None)
         return next(pending, None) or self._newest(uid)
@@ -212,7 +212,7 @@ class Copies:
                 f"{quoted_command('pyswarm volume rm', on_host(hostname, name))}"
             )
 
-    async def _empty(self, order: ReplicaOrder) -> Held:
+    async def _empty(self, order: ReplicaOrder) -> RecordedFileSystem:
         """A file system for a whole stream, beside the newest copy."""
         for copy in self._records.copies(order.uid):
             if copy.record.received is None:
@@ -224,7 +224,7 @@ class Copies:
             await self._store.create(key, order.size_bytes, BTRFS, order.labels, is_complete=False)
         except FailedPrecondition as exc:
             raise FailedPrecondition(str(exc).replace(f"volume {key}", f"the copy of {order.name}")) from exc
-        return await self._records.write(key, Record(uid=order.uid, name=order.name))
+        return await self._records.write(key, ReplicaRecord(uid=order.uid, name=order.name))
 
     async def _directory(self, key: str) -> Path:
         """Where received snapshots are. Unlike the volume's own ones, they stay when it is nearly full."""
@@ -233,14 +233,14 @@ class Copies:
         directory.mkdir(exist_ok=True)
         return directory
 
-    async def _snapshot(self, copy: Held, received: Received | None) -> Path:
+    async def _snapshot(self, copy: RecordedFileSystem, received: Received | None) -> Path:
         """A snapshot of the copy. Raises FailedPrecondition if it is missing or cannot be mounted."""
         path = await self._directory(copy.key) / (received.snapshot if received is not None else "")
         if not btrfs.is_subvolume(path):
             raise FailedPrecondition(f"the copy of volume {copy.record.name} is damaged: {path} is missing")
         return path
 
-    async def _trim(self, copy: Held) -> Path:
+    async def _trim(self, copy: RecordedFileSystem) -> Path:
         """Deletes all that was received except the recorded snapshots, and returns the directory."""
         directory = await self._directory(copy.key)
         for path in list(directory.iterdir()):
@@ -248,7 +248,7 @@ class Copies:
                 await btrfs.delete(path)
         return directory
 
-    async def _make_writable(self, copy: Held) -> None:
+    async def _make_writable(self, copy: RecordedFileSystem) -> None:
         snapshot, live = await self._snapshot(copy, copy.record.received), self._store.paths(copy.key).live
         await btrfs.delete(live)
         await run_program("btrfs", "subvolume", "snapshot", snapshot, live)

@@ -19,7 +19,7 @@ from pyswarm.agent.volumes.replication import btrfs
 from pyswarm.agent.volumes.replication.copies import Copies
 from pyswarm.agent.volumes.replication.outdated import Outdated
 from pyswarm.agent.volumes.replication.records import Records
-from pyswarm.agent.volumes.replication.source import Source
+from pyswarm.agent.volumes.replication.source import ReplicationSource
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.types.replication import Replica, ReplicaOrder
 from pyswarm.common.volumes.epochs import restored_replica
@@ -32,7 +32,7 @@ _MAX_LINE_BYTES = 256
 _NAMES = re.compile(rb"[a-z0-9 -]*")
 
 
-class Replicator:
+class VolumeReplicator:
     """This host's part in replication."""
 
     def __init__(self, engine: Engine, volumes: HostVolumes) -> None:
@@ -40,7 +40,7 @@ class Replicator:
         self._store = volumes.store
         self._records = Records(volumes.store)
         self._copies = Copies(volumes, self._records)
-        self._source = Source(volumes, self._records)
+        self._source = ReplicationSource(volumes, self._records)
         self._outdated = Outdated(engine, volumes, self._records, self._source)
         #: By volume and target: what interrupts the job that runs, and what says that it has ended.
         self._running: dict[tuple[str, str], tuple[asyncio.Timeout, asyncio.Event]] = {}

@@ -6,7 +6,7 @@ from pathlib import Path
 from pyswarm.agent.engine import Engine, NoSuchContainer
 from pyswarm.agent.volumes.local.host import UNSENT_LABEL, HostVolumes
 from pyswarm.agent.volumes.replication.records import Records
-from pyswarm.agent.volumes.replication.source import Source
+from pyswarm.agent.volumes.replication.source import ReplicationSource
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition, VolumeInUse
 from pyswarm.common.runtime.log import get_logger
@@ -25,7 +25,7 @@ _GRACE_S = 10.0
 class Outdated:
     """The methods that set a volume aside stop its tasks and rename it. They return the new name, or ""."""
 
-    def __init__(self, engine: Engine, volumes: HostVolumes, records: Records, source: Source) -> None:
+    def __init__(self, engine: Engine, volumes: HostVolumes, records: Records, source: ReplicationSource) -> None:
         self._engine = engine
         self._volumes = volumes
         self._records = records

@@ -29,7 +29,7 @@ class Received(msgspec.Struct, frozen=True, kw_only=True):
     set_uids: tuple[str, ...] = ()
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicaRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Kept beside the volume's file, where no stream reaches it."""
 
     uid: str
@@ -47,11 +47,11 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         return [each for each in (self.pending, self.received) if each is not None]
 
 
-class Held(NamedTuple):
+class RecordedFileSystem(NamedTuple):
     """A file system with its record. ``key`` is its name in the store."""
 
     key: str
-    record: Record
+    record: ReplicaRecord
     is_live: bool
 
     @property
@@ -67,37 +67,37 @@ class Records:
     def __init__(self, store: VolumeStore) -> None:
         self._store = store
 
-    def all(self) -> list[Held]:
+    def all(self) -> list[RecordedFileSystem]:
         """All file systems that have a valid record."""
         return [held for key in self._store.names() if (held := self._read(key)) is not None]
 
-    def live(self, uid: str, name: str) -> Held | None:
+    def live(self, uid: str, name: str) -> RecordedFileSystem | None:
         """The volume that tasks can mount, if it is that of the swarm."""
         held = self._read(name)
         return held if held is not None and held.is_live and held.record.uid == uid else None
 
-    def copies(self, uid: str) -> list[Held]:
+    def copies(self, uid: str) -> list[RecordedFileSystem]:
         """The received copies of a volume, the newest first. Empty ones come last."""
         found = (held for held in self.all() if held.record.uid == uid and not held.is_live)
         return sorted(found, key=lambda held: -held.record.received.number if held.record.received else 0)
 
-    async def write(self, key: str, record: Record) -> Held:
+    async def write(self, key: str, record: ReplicaRecord) -> RecordedFileSystem:
         """Stores a record durably."""
         await asyncio.to_thread(write_durably, self._path(key), msgspec.json.encode(record) + b"\n")
-        return Held(key, record, self._store.get(key).is_complete)
+        return RecordedFileSystem(key, record, self._store.get(key).is_complete)
 
     def delete(self, key: str) -> None:
         """Deletes a record, so that its volume is no copy of any other."""
         remove_durably(self._path(key))
 
-    def _read(self, key: str) -> Held | None:
+    def _read(self, key: str) -> RecordedFileSystem | None:
         try:
-            record = msgspec.json.decode(self._path(key).read_bytes(), type=Record)
+            record = msgspec.json.decode(self._path(key).read_bytes(), type=ReplicaRecord)
             is_complete = self._store.get(key).is_complete
         except (OSError, msgspec.DecodeError, UnicodeError, PyswarmError):
             return None
         # A complete volume under another name was set aside, and is an ordinary volume since.
-        return None if is_complete and key != record.name else Held(key, record, is_complete)
+        return None if is_complete and key != record.name else RecordedFileSystem(key, record, is_complete)
 
     def _path(self, key: str) -> Path:
         return self._store.paths(key).replica_record

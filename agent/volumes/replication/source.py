@@ -8,7 +8,7 @@ from pathlib import Path
 from pyswarm.agent.engine.pauses import EnginePauses, PauseTooShort
 from pyswarm.agent.volumes.local.host import HostVolumes
 from pyswarm.agent.volumes.replication import btrfs
-from pyswarm.agent.volumes.replication.records import Record, Records
+from pyswarm.agent.volumes.replication.records import Records, ReplicaRecord
 from pyswarm.common.errors import FailedPrecondition, Unavailable
 from pyswarm.common.ids import new_id
 from pyswarm.common.system.programs import run_program
@@ -20,7 +20,7 @@ _UNSENT = "-unsent-"
 MAX_PAUSE_S = 1.0
 
 
-class Source:
+class ReplicationSource:
     """The volumes of this host that are copied to others. Each target has snapshots of its own."""
 
     def __init__(self, volumes: HostVolumes, records: Records) -> None:
@@ -116,7 +116,7 @@ class Source:
             raise self._volumes.missing(order.name)
         live = self._records.live(order.uid, order.name)
         if live is None:
-            await self._records.write(order.name, Record(uid=order.uid, name=order.name, epoch=order.epoch))
+            await self._records.write(order.name, ReplicaRecord(uid=order.uid, name=order.name, epoch=order.epoch))
         elif live.epoch != order.epoch:
             age = "a newer" if live.epoch > order.epoch else "an older"
             raise FailedPrecondition(f"this host has {age} copy of volume {order.name} than the swarm expects")

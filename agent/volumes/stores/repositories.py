@@ -18,7 +18,7 @@ from pyswarm.common.backupstores.requests import (
     DiskRequest,
     FileType,
     RelayRequest,
-    Request,
+    StoreRequest,
     authorize,
     execute,
     listed_names,
@@ -36,7 +36,7 @@ from pyswarm.proto.streams import connect_manager
 _NAMED_FILES: tuple[FileType, ...] = ("keys", "index", "locks", "data")
 
 
-async def _read_intact(send: Send, request: Request, body: bytes) -> bytes:
+async def _read_intact(send: Send, request: StoreRequest, body: bytes) -> bytes:
     """restic would ask for such a file again and again, for up to a quarter of an hour."""
     if request.verb != "get" or request.type in ("config", "locks"):
         return await send(request, body)
@@ -91,25 +91,25 @@ class Repositories:
         the last one goes, and then the whole repository is deleted."""
         send = self._sender(grant)
         for snapshot_id in snapshot_ids:
-            await send(Request("delete", "snapshots", snapshot_id), b"")
-        if listed_names(await send(Request("list", "snapshots"), b"")):
+            await send(StoreRequest("delete", "snapshots", snapshot_id), b"")
+        if listed_names(await send(StoreRequest("list", "snapshots"), b"")):
             return
-        await send(Request("delete", "config"), b"")
+        await send(StoreRequest("delete", "config"), b"")
         for file_type in _NAMED_FILES:
-            for name in listed_names(await send(Request("list", file_type), b"")):
-                await send(Request("delete", file_type, name), b"")
+            for name in listed_names(await send(StoreRequest("list", file_type), b"")):
+                await send(StoreRequest("delete", file_type, name), b"")
 
     def _sender(self, grant: RepositoryGrant) -> Send:
         is_local = not grant.repository.store and grant.repository.node_id == self._identity().node_id
         return partial(self._execute_here if is_local else self._relay, replace(grant, password=""))
 
-    async def _execute_here(self, grant: RepositoryGrant, request: Request, body: bytes) -> bytes:
+    async def _execute_here(self, grant: RepositoryGrant, request: StoreRequest, body: bytes) -> bytes:
         authorize(request, grant.access)
         return await asyncio.to_thread(
             execute, self._disk, grant.repository.volume_id, grant.access, request, body
         )
 
-    async def _relay(self, grant: RepositoryGrant, request: Request, body: bytes) -> bytes:
+    async def _relay(self, grant: RepositoryGrant, request: StoreRequest, body: bytes) -> bytes:
         managers = self._managers(grant.repository.volume_id)
         if not managers:
             raise Unavailable("this node knows no manager that could relay its backups")

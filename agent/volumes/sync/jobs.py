@@ -15,7 +15,7 @@ from pyswarm.agent.volumes.paths.names import key_of
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.system.programs import output_of, started
-from pyswarm.common.types.baseline import FilesQuery, SyncOrder
+from pyswarm.common.types.baseline import EditOrder, FilesQuery
 from pyswarm.common.volumes.file_digests import Differences, unpacked
 from pyswarm.common.volumes.names import is_path
 from pyswarm.common.volumes.settings import VOLUME_NAME
@@ -46,7 +46,7 @@ class SyncJobs:
         """Returns the files of a volume or a path. Raises FailedPrecondition for a path that is left out."""
         return await self._volumes.files(name) if is_path(name) else Files(await self._volumes.directory(name))
 
-    def _received(self, order: SyncOrder) -> Path:
+    def _received(self, order: EditOrder) -> Path:
         if is_path(order.volume):
             # No volume's name begins with a dot.
             return self._volumes.store.directory / "sync" / f".{key_of(order.volume)}"
@@ -54,7 +54,7 @@ class SyncJobs:
             raise InvalidArgument("the order names no volume")
         return self._volumes.store.directory / "sync" / order.volume
 
-    async def _receive(self, job: Job[SyncOrder]) -> None:
+    async def _receive(self, job: Job[EditOrder]) -> None:
         order = job.request
         directory = self._received(order)
         await self._discard(job)
@@ -68,7 +68,7 @@ class SyncJobs:
             raise FailedPrecondition(str(exc)) from exc
         await flush(directory)
 
-    async def _write(self, job: Job[SyncOrder]) -> bytes:
+    async def _write(self, job: Job[EditOrder]) -> bytes:
         order = job.request
         files = await self._files(order.volume)
         is_written = await write(files, self._received(order))
@@ -76,7 +76,7 @@ class SyncJobs:
         await self._discard(job)
         return b"" if is_written else b"changed"
 
-    async def _discard(self, job: Job[SyncOrder]) -> None:
+    async def _discard(self, job: Job[EditOrder]) -> None:
         await output_of(["rm", "-rf", "--one-file-system", "--", self._received(job.request)])
 
 

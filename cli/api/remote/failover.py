@@ -10,12 +10,12 @@ from contextlib import suppress
 from io import BufferedReader, RawIOBase
 from typing import TYPE_CHECKING, Any, Literal
 
-from pyswarm.cli.api.context_store import Context, store_swarm
-from pyswarm.cli.api.endpoint import KnownSwarm, Manager
+from pyswarm.cli.api.context_store import StoredContext, store_swarm
+from pyswarm.cli.api.endpoint import KnownManager, KnownSwarm
 from pyswarm.cli.api.http import ConnectionClosed, ConnectionFailed, NoManager
 from pyswarm.cli.api.remote.managers import managers_of
-from pyswarm.cli.api.remote.probe import NoLongerManager, Probe, Refused
-from pyswarm.cli.api.remote.race import Attempt, Outcome, Prompts, Race, Remote
+from pyswarm.cli.api.remote.probe import ManagerProbe, NoLongerManager, Refused
+from pyswarm.cli.api.remote.race import Attempt, AttemptOutcome, Prompts, Race, Remote
 from pyswarm.cli.api.remote.ssh import SshTransport
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.text import escaped
@@ -38,7 +38,7 @@ class Failover:
     A command uses the manager that the last one has used. Each learns the swarm's managers with its first request.
     """
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: StoredContext) -> None:
         self._endpoint, self._known = context.endpoint, context.swarm
         #: The address of the manager in use.
         self.url = self._known.current or self._endpoint.url
@@ -53,7 +53,7 @@ class Failover:
         #: When the last search ended without a manager that has a leader.
         self._failed_at_s = float("-inf")
         self._failure: OSError = ConnectionClosed()
-        self._checker: Probe | None = None
+        self._checker: ManagerProbe | None = None
 
     @property
     def own_node_id(self) -> str:
@@ -65,19 +65,19 @@ class Failover:
         """Whether there is another manager to try."""
         return len(self._candidates()) > 1
 
-    def open(self, timeout_s: float, is_reading: Callable[[], bool] = lambda: False) -> Link:
+    def open(self, timeout_s: float, is_reading: Callable[[], bool] = lambda: False) -> FailoverConnection:
         """A connection, whose first request must only read: it may go to several managers.
 
         While ``is_reading``, the connection fails if its manager is silent and another one answers.
         """
-        return Link(self, timeout_s, is_reading)
+        return FailoverConnection(self, timeout_s, is_reading)
 
     def close(self) -> None:
         """Ends the connections to all managers."""
         for transport in {*self._used, self._transport}:
             transport.close()
 
-    def connect(self, request: bytes, timeout_s: float) -> tuple[str, Probe]:
+    def connect(self, request: bytes, timeout_s: float) -> tuple[str, ManagerProbe]:
         """Sends a request on a new connection; returns that, and its address. Raises OSError."""
         began_at_s = time.monotonic()
         with self._lock:
@@ -86,7 +86,7 @@ class Failover:
             probe = None if self._is_chosen else self._choose(request, timeout_s, Prompts.FIRST)
             url, transport = self.url, self._transport
         if probe is None:
-            probe = Probe(transport.open(timeout_s))
+            probe = ManagerProbe(transport.open(timeout_s))
             try:
                 probe.stream.sendall(request)
             except OSError:
@@ -117,9 +117,9 @@ class Failover:
         """Stores the managers that the one in use has listed, and the IDs if it has reported them."""
         with self._lock:
             known = self._known
-            reached = Manager(self.url, node_id or self._manager_at(self.url).node_id)
+            reached = KnownManager(self.url, node_id or self._manager_at(self.url).node_id)
             is_own = self.url == self._endpoint.url and reached.node_id
-            own = reached if is_own else Manager(self._endpoint.url, known.own_node_id)
+            own = reached if is_own else KnownManager(self._endpoint.url, known.own_node_id)
             managers = managers_of(nodes, reached, self._transport.resolved, own, known.managers)
             if swarm_id := swarm_id or known.id:
                 self._store(KnownSwarm(swarm_id, own.node_id, self.url, managers))
@@ -135,7 +135,7 @@ class Failover:
         """Asks the manager in use, and gives an election some time."""
         until_s = time.monotonic() + _SILENCE_S
         try:
-            self._checker = self._checker or Probe(self._transport.open(_SILENCE_S))
+            self._checker = self._checker or ManagerProbe(self._transport.open(_SILENCE_S))
             while not (report := self._checker.ask()).has_leader:
                 if time.monotonic() > until_s:
                     return False
@@ -152,10 +152,10 @@ class Failover:
             self._checker.close()
         self._checker = None
 
-    def _manager_at(self, url: str) -> Manager:
-        return next((each for each in self._known.managers if each.url == url), Manager(url))
+    def _manager_at(self, url: str) -> KnownManager:
+        return next((each for each in self._known.managers if each.url == url), KnownManager(url))
 
-    def _candidates(self) -> list[Manager]:
+    def _candidates(self) -> list[KnownManager]:
         urls = (self.url, *(each.url for each in self._known.managers), self._endpoint.url)
         return [self._manager_at(url) for url in dict.fromkeys(urls)]
 
@@ -174,11 +174,11 @@ class Failover:
         if probe := self._choose(b"", timeout_s, prompts):
             probe.close()
 
-    def _choose(self, request: bytes, timeout_s: float, prompts: Prompts) -> Probe | None:
+    def _choose(self, request: bytes, timeout_s: float, prompts: Prompts) -> ManagerProbe | None:
         """Chooses the manager. Returns the connection on which ``request`` was sent, if any. Raises OSError."""
         tried = {self._transport}
 
-        def attempt_at(manager: Manager, may_prompt: bool) -> Attempt:
+        def attempt_at(manager: KnownManager, may_prompt: bool) -> Attempt:
             transport = self._transport if manager.url == self.url else self._new_transport(manager.url)
             tried.add(transport)
             if isinstance(transport, SshTransport):
@@ -189,7 +189,7 @@ class Failover:
         race = Race(attempt_at)
         try:
             best = race.run(self._candidates(), prompts)
-            if best is None or best.outcome is not Outcome.READY:
+            if best is None or best.outcome is not AttemptOutcome.READY:
                 self._failed_at_s = time.monotonic()
             probe = best.take() if best else None
             for attempt in race.attempts:
@@ -212,18 +212,18 @@ class Failover:
         own = latest[self._endpoint.url]
         if len(latest) == 1 and isinstance(own.error, OSError):
             raise own.error
-        is_complete = all(each.outcome is not Outcome.UNREACHABLE for each in latest.values())
-        if own.outcome is Outcome.NO_MANAGER and (is_complete or own.manager.url == self.url):
+        is_complete = all(each.outcome is not AttemptOutcome.UNREACHABLE for each in latest.values())
+        if own.outcome is AttemptOutcome.NO_MANAGER and (is_complete or own.manager.url == self.url):
             return own
         is_gone = all(
-            each.outcome is Outcome.OTHER_SWARM or isinstance(each.error, NoLongerManager)
+            each.outcome is AttemptOutcome.OTHER_SWARM or isinstance(each.error, NoLongerManager)
             for each in latest.values()
         )
-        if own.outcome is Outcome.OTHER_SWARM and is_gone:
+        if own.outcome is AttemptOutcome.OTHER_SWARM and is_gone:
             self._store(KnownSwarm())
             return own
         reasons = "; ".join(f"{_named(url)}: {_reason(each)}" for url, each in latest.items())
-        remedy = ". For that swarm, create a new context" if own.outcome is Outcome.OTHER_SWARM else ""
+        remedy = ". For that swarm, create a new context" if own.outcome is AttemptOutcome.OTHER_SWARM else ""
         raise NoManager(f"Cannot connect to any manager of context {self._endpoint.context}: {reasons}{remedy}")
 
     def _use(self, chosen: Attempt, first: Attempt) -> None:
@@ -233,9 +233,9 @@ class Failover:
             print(escaped(text), file=sys.stderr, flush=True)
         self.url, self._transport, self._is_chosen = chosen.manager.url, chosen.transport, True
         self._used.add(chosen.transport)
-        if chosen.outcome in (Outcome.READY, Outcome.OTHER_SWARM):
+        if chosen.outcome in (AttemptOutcome.READY, AttemptOutcome.OTHER_SWARM):
             self.learn(chosen.report.nodes, chosen.report.node_id, chosen.report.swarm_id)
-        elif chosen.outcome is Outcome.LEADERLESS and self._known.id:
+        elif chosen.outcome is AttemptOutcome.LEADERLESS and self._known.id:
             self._store(self._known._replace(current=self.url))
 
 
@@ -245,7 +245,7 @@ def _named(url: str) -> str:
 
 
 def _reason(attempt: Attempt) -> str:
-    if attempt.outcome is Outcome.LEADERLESS:
+    if attempt.outcome is AttemptOutcome.LEADERLESS:
         return "it has no leader"
     if attempt.error is None or isinstance(attempt.error, TimeoutError):
         return "it does not answer"
@@ -254,7 +254,7 @@ def _reason(attempt: Attempt) -> str:
     return str(attempt.error).rstrip(".?")
 
 
-class Link(RawIOBase):
+class FailoverConnection(RawIOBase):
     """A connection that is made when its first request is sent."""
 
     def __init__(self, failover: Failover, timeout_s: float, is_reading: Callable[[], bool]) -> None:
@@ -263,7 +263,7 @@ class Link(RawIOBase):
         self._timeout_s: float | None = timeout_s
         #: The address of its manager.
         self.url = failover.url
-        self._probe: Probe | None = None
+        self._probe: ManagerProbe | None = None
 
     def fail_over(self) -> bool:
         """Looks for another manager, as this one has failed. Returns whether another is in use now."""
@@ -286,7 +286,7 @@ class Link(RawIOBase):
         buffer[: len(data)] = data
         return len(data)
 
-    def _watched(self, probe: Probe, size: int) -> bytes:
+    def _watched(self, probe: ManagerProbe, size: int) -> bytes:
         """A host that is off does not close its connections, and a stream may be silent for good reasons."""
         until_s = time.monotonic() + (self._timeout_s or float("inf"))
         wait_s, is_replaced = _SILENCE_S, False

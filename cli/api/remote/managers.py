@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.api.endpoint import Manager
+from pyswarm.cli.api.endpoint import KnownManager
 from pyswarm.cli.api.remote.address import Address, parse_address
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.labels import SSH_LABEL
@@ -16,22 +16,26 @@ if TYPE_CHECKING:
 
 
 def managers_of(
-    nodes: Sequence[Node], reached: Manager, resolved: Address, own: Manager, known: Sequence[Manager] = ()
-) -> tuple[Manager, ...]:
+    nodes: Sequence[Node],
+    reached: KnownManager,
+    resolved: Address,
+    own: KnownManager,
+    known: Sequence[KnownManager] = (),
+) -> tuple[KnownManager, ...]:
     """An entry for each address of the managers ``nodes``, which the manager ``reached`` has listed.
 
     ``resolved`` is what ssh's configuration makes of that one's URL. ``own`` is the context's own host, and
     ``known`` are its entries so far.
     """
     model = next((node for node in nodes if node["ID"] == reached.node_id), None)
-    found: dict[str, Manager] = {}
+    found: dict[str, KnownManager] = {}
     for node in sorted(nodes, key=_hostname):
         # A manager that was just demoted no longer shows which kind of address works.
         urls = [each.url for each in (own, reached, *(() if model else known)) if each.node_id == node["ID"]]
         for url in urls or _urls(node, reached.url, resolved, model):
             with suppress(CliError):  # labels and hostnames can be any text
                 parse_address(url)
-                found.setdefault(url, Manager(url, node["ID"], _hostname(node)))
+                found.setdefault(url, KnownManager(url, node["ID"], _hostname(node)))
     return tuple(found.values())
 
 

@@ -11,7 +11,7 @@ from io import BufferedReader
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
-from pyswarm.cli.api.http import API_VERSION, NotHTTP, Reply, Stream, request_head
+from pyswarm.cli.api.http import API_VERSION, HttpReply, NotHTTP, SocketLike, request_head
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.errors import ERROR_HEADER, NotAManager, SwarmLocked
 from pyswarm.common.text import one_line
@@ -32,7 +32,7 @@ class NoLongerManager(Refused):
     """The host is a worker, or in no swarm. Unlike a manager that is locked or starting, it will stay so."""
 
 
-class Report(NamedTuple):
+class ManagerList(NamedTuple):
     """The swarm's managers as one of them knows them. The IDs are empty unless they were asked for."""
 
     nodes: list[Node]
@@ -41,14 +41,14 @@ class Report(NamedTuple):
     swarm_id: str = ""
 
 
-class Probe:
+class ManagerProbe:
     """A connection to a host. Methods raise OSError and Refused."""
 
-    def __init__(self, stream: Stream) -> None:
+    def __init__(self, stream: SocketLike) -> None:
         self.stream = stream
         self.answers: BufferedReader = stream.makefile("rb")
 
-    def ask(self, *, with_ids: bool = False, then: bytes = b"") -> Report:
+    def ask(self, *, with_ids: bool = False, then: bytes = b"") -> ManagerList:
         """The request ``then`` is sent along, which saves a round trip. Its answer is the next in ``answers``.
 
         The IDs take longer, as the host asks its engine too.
@@ -57,7 +57,7 @@ class Probe:
         self.stream.sendall(b"".join(request_head("GET", f"/v{API_VERSION}{path}", {}) for path in paths) + then)
         try:
             nodes = self._answer()
-            report = Report(nodes, any(node.get("ManagerStatus", {}).get("Leader") for node in nodes))
+            report = ManagerList(nodes, any(node.get("ManagerStatus", {}).get("Leader") for node in nodes))
             if not with_ids:
                 return report
             swarm = self._answer()["Swarm"]
@@ -68,7 +68,7 @@ class Probe:
             raise Refused("it does not report its swarm") from exc
 
     def _answer(self) -> Any:
-        reply = Reply(self.answers, "GET", self._closed)
+        reply = HttpReply(self.answers, "GET", self._closed)
         if not reply.headers.get("server", "").startswith("pyswarm/"):
             raise Refused("it is not pyswarm")
         value = json.loads(reply.read(_MAX_REPLY_BYTES))

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from typing import TYPE_CHECKING, TypeAlias
 
-from pyswarm.cli.api.endpoint import Manager
-from pyswarm.cli.api.remote.probe import Probe, Refused, Report
+from pyswarm.cli.api.endpoint import KnownManager
+from pyswarm.cli.api.remote.probe import ManagerList, ManagerProbe, Refused
 from pyswarm.cli.api.remote.ssh import LoginFailed, SshTransport
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ _LEADERLESS_WAIT_S = 5.0
 Remote: TypeAlias = "SshTransport | TcpTransport"
 
 
-class Outcome(Enum):
+class AttemptOutcome(Enum):
     """What an attempt has found."""
 
     PENDING = auto()
@@ -37,21 +37,21 @@ class Outcome(Enum):
 class Attempt:
     """Connects to one address, in a thread. Without a ``swarm_id``, any swarm is the right one."""
 
-    def __init__(self, manager: Manager, transport: Remote, swarm_id: str, request: bytes, timeout_s: float):
+    def __init__(self, manager: KnownManager, transport: Remote, swarm_id: str, request: bytes, timeout_s: float):
         self.manager, self.transport = manager, transport
         self._swarm_id, self._request, self._timeout_s = swarm_id, request, timeout_s
-        self.outcome = Outcome.PENDING
-        self.report = Report([], has_leader=False)
+        self.outcome = AttemptOutcome.PENDING
+        self.report = ManagerList([], has_leader=False)
         self.error: Exception | None = None
         self._lock = threading.Lock()
-        self._probe: Probe | None = None
+        self._probe: ManagerProbe | None = None
         self._is_abandoned = False
 
     def start(self, on_end: Callable[["Attempt"], None]) -> None:
         """Starts the thread, which does not keep the command from ending."""
         threading.Thread(target=self._run, args=(on_end,), name=self.manager.url, daemon=True).start()
 
-    def take(self) -> Probe | None:
+    def take(self) -> ManagerProbe | None:
         """The connection, if a manager of the swarm has answered. The request was sent on it.
 
         An attempt that is still under way closes its connection when it ends.
@@ -62,27 +62,27 @@ class Attempt:
         return probe
 
     def _run(self, on_end: Callable[["Attempt"], None]) -> None:
-        outcome = Outcome.UNREACHABLE
+        outcome = AttemptOutcome.UNREACHABLE
         try:
             outcome = self._examine()
         except Refused as exc:
-            outcome, self.error = Outcome.NO_MANAGER, exc
+            outcome, self.error = AttemptOutcome.NO_MANAGER, exc
         except (OSError, ValueError) as exc:  # ValueError: the transport was closed meanwhile
             self.error = exc
         finally:
             self.outcome = outcome
             on_end(self)
 
-    def _examine(self) -> Outcome:
+    def _examine(self) -> AttemptOutcome:
         # Node IDs are random, so a list that has the known one is from the same swarm.
         if not (self.manager.node_id and self._connect(with_ids=False)) and not self._connect(with_ids=True):
             self.error = Refused("it is in another swarm")
-            return Outcome.OTHER_SWARM
-        return Outcome.READY if self.report.has_leader else Outcome.LEADERLESS
+            return AttemptOutcome.OTHER_SWARM
+        return AttemptOutcome.READY if self.report.has_leader else AttemptOutcome.LEADERLESS
 
     def _connect(self, *, with_ids: bool) -> bool:
         """Whether the host shows that it is in the swarm. Then its connection is kept."""
-        probe = Probe(self.transport.open(self._timeout_s))
+        probe = ManagerProbe(self.transport.open(self._timeout_s))
         try:
             self.report = probe.ask(with_ids=with_ids, then=self._request)
             if with_ids:
@@ -113,7 +113,7 @@ class Prompts(Enum):
 class Race:
     """One search for a manager. ``attempt_at`` is told whether ssh may prompt."""
 
-    def __init__(self, attempt_at: Callable[[Manager, bool], Attempt]) -> None:
+    def __init__(self, attempt_at: Callable[[KnownManager, bool], Attempt]) -> None:
         self._attempt_at = attempt_at
         #: In the order in which they began.
         self.attempts: list[Attempt] = []
@@ -121,7 +121,7 @@ class Race:
         self._pending: set[Attempt] = set()
         self._leaderless: Attempt | None = None
 
-    def run(self, managers: Sequence[Manager], prompts: Prompts) -> Attempt | None:
+    def run(self, managers: Sequence[KnownManager], prompts: Prompts) -> Attempt | None:
         """Returns the attempt that has found a manager with a leader, or else one without."""
         first = self._start(managers[0], may_prompt=prompts is Prompts.FIRST)
         if ready := self._wait(_HEAD_START_S):
@@ -140,7 +140,7 @@ class Race:
                     return ready
         return self._leaderless
 
-    def _start(self, manager: Manager, *, may_prompt: bool) -> Attempt:
+    def _start(self, manager: KnownManager, *, may_prompt: bool) -> Attempt:
         attempt = self._attempt_at(manager, may_prompt)
         self.attempts.append(attempt)
         self._pending.add(attempt)
@@ -156,9 +156,9 @@ class Race:
             except queue.Empty:
                 break
             self._pending.discard(attempt)
-            if attempt.outcome is Outcome.READY:
+            if attempt.outcome is AttemptOutcome.READY:
                 return attempt
-            if attempt.outcome is Outcome.LEADERLESS and self._leaderless is None:
+            if attempt.outcome is AttemptOutcome.LEADERLESS and self._leaderless is None:
                 self._leaderless = attempt
                 until_s = until_s or time.monotonic() + _LEADERLESS_WAIT_S
         return None

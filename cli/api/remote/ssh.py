@@ -18,7 +18,7 @@ from io import BufferedReader, RawIOBase
 from typing import Any, ClassVar, Literal
 
 from pyswarm.cli.api.endpoint import DEFAULT_SOCKET
-from pyswarm.cli.api.http import ConnectionFailed, Stream
+from pyswarm.cli.api.http import ConnectionFailed, SocketLike
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.ssh_config import (
     destination_arguments,
@@ -103,11 +103,11 @@ class SshTransport:
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
 
-    def open(self, timeout_s: float) -> Stream:
+    def open(self, timeout_s: float) -> SocketLike:
         """Connects to the daemon."""
         return self.start(self._command, timeout_s)
 
-    def start(self, command: str, timeout_s: float) -> Stream:
+    def start(self, command: str, timeout_s: float) -> SocketLike:
         """Starts a session; the first also logs in. A failure shows when the session is read."""
         with self._lock:
             if self._is_closed:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from pyswarm.cli.api.endpoint import TlsFiles
-from pyswarm.cli.api.http import ConnectionClosed, ConnectionFailed, Stream
+from pyswarm.cli.api.http import ConnectionClosed, ConnectionFailed, SocketLike
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MAX_CREDENTIAL_BYTES, read_file
@@ -37,7 +37,7 @@ class TcpTransport:
         self._connect_timeout_s = connect_timeout_s
         self._context = _client_context(tls) if tls else None
 
-    def open(self, timeout_s: float) -> Stream:
+    def open(self, timeout_s: float) -> SocketLike:
         """Connects, and verifies the server's certificate."""
         try:
             sock = socket.create_connection((self._host, self._port), min(timeout_s, self._connect_timeout_s))
@@ -50,7 +50,7 @@ class TcpTransport:
         for name, value in _KEEPALIVE.items():
             if hasattr(socket, name):
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-        stream: Stream = sock if self._context is None else _TlsStream(sock, self._context, self._host)
+        stream: SocketLike = sock if self._context is None else _TlsStream(sock, self._context, self._host)
         stream.settimeout(timeout_s)
         return stream
 

@@ -7,7 +7,7 @@ from urllib.parse import quote
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.parsing.base import Entry, LazyGroup, command, pass_client
+from pyswarm.cli.parsing.base import LazyCommand, LazyGroup, command, pass_client
 from pyswarm.cli.shared.output import each, emit, emit_lines, list_rows, warn
 from pyswarm.cli.shared.units import ago
 
@@ -16,9 +16,9 @@ _COLUMNS = {"Name": "NAME", "URL": "URL", "Default": "DEFAULT", "SwarmSaved": "S
 store = LazyGroup(
     "store",
     entries={
-        "add": Entry("commands.backup.store", "add", "Add an S3 store"),
-        "ls": Entry("commands.backup.store", "ls", "List S3 stores", "list"),
-        "rm": Entry("commands.backup.store", "rm", "Remove one or more stores", "remove"),
+        "add": LazyCommand("commands.backup.store", "add", "Add an S3 store"),
+        "ls": LazyCommand("commands.backup.store", "ls", "List S3 stores", "list"),
+        "rm": LazyCommand("commands.backup.store", "rm", "Remove one or more stores", "remove"),
     },
     help="Manage the S3 stores of backups",
     epilog="\b\nExample:\n  pyswarm backup store ls",

@@ -14,7 +14,7 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.plan import Plan
+    pass
 
 
 @command("diff", "pyswarm compose diff\npyswarm compose diff --pull always --remove-orphans")
@@ -48,7 +48,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
         raise ReportedError
 
 
-def _lines(plan: "Plan") -> Iterator[str]:
+def _lines(plan: "ProjectPlan") -> Iterator[str]:
     from pyswarm.cli.deploy.spec_diff import difference_line
 
     steps = plan.steps

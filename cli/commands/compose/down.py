@@ -24,7 +24,7 @@ from pyswarm.common.command_lines import quoted_command
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
     from pyswarm.cli.composefile.project.model import Project
-    from pyswarm.cli.deploy.move_in.record import Move
+    from pyswarm.cli.deploy.move_in.record import MoveInRecord
 
 
 @refused("rmi")
@@ -99,7 +99,7 @@ def _leave_images(client: Client, name: str, services: list[Service]) -> None:
         leave_last_images(client, name, {service["ID"] for service in services}, move.node_id if move else "")
 
 
-def _undo_move(client: Client, name: str, move: Move, timeout_s: int | None, *, volumes: bool) -> bool:
+def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | None, *, volumes: bool) -> bool:
     """The old containers of an interrupted move lack their networks and restart policies, so nothing else would
     make them run again. Returns False if none of them is left, or their data is outdated."""
     from pyswarm.cli.deploy.move_in.hosts import foreign_hosts

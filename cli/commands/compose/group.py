@@ -2,42 +2,58 @@
 
 import click
 
-from pyswarm.cli.parsing.base import Entry, LazyGroup
+from pyswarm.cli.parsing.base import LazyCommand, LazyGroup
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.version import VERSION
 
 VERSION_LINE = f"pyswarm compose version v{VERSION}"
 _COMMANDS = {
-    "backup": Entry("commands.compose.data", "backup", "Back up all data of the project"),
-    "build": Entry("commands.compose.build", "build", "Build the services' images on a manager"),
-    "config": Entry("commands.compose.config", "config", "Parse, resolve and print the project in canonical form"),
-    "cp": Entry("commands.compose.containers.cp", "cp", "Copy files between a service's tasks and this host"),
-    "diff": Entry("commands.compose.diff", "diff", "Show what 'up' would change"),
-    "down": Entry("commands.compose.down", "down", "Remove the project's services, networks, secrets and configs"),
-    "events": Entry("commands.compose.containers.events", "events", "Show the events of the project's tasks"),
-    "exec": Entry("commands.compose.exec", "run", "Execute a command in a running task"),
-    "history": Entry("commands.compose.history", "history", "List the project's last deployments"),
-    "images": Entry("commands.compose.containers.images", "images", "List the images of the project's tasks"),
-    "kill": Entry("commands.compose.lifecycle.stop", "kill", "Kill services, or send them a signal"),
-    "logs": Entry("commands.compose.logs", "logs", "Show the output of the services"),
-    "ls": Entry("commands.compose.ls", "ls", "List Compose projects"),
-    "port": Entry("commands.compose.containers.port", "port", "Print the address at which a port is published"),
-    "ps": Entry("commands.compose.ps", "ps", "List the project's tasks"),
-    "pull": Entry("commands.compose.lifecycle.pull", "pull", "Look up newer images, for the next 'up'"),
-    "restart": Entry("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),
-    "restore": Entry("commands.compose.data", "restore", "Put backups in place of all data of the project"),
-    "rm": Entry("commands.compose.lifecycle.rm", "rm", "Remove stopped services"),
-    "rollback": Entry("commands.compose.history", "rollback", "Return to an earlier deployment"),
-    "run": Entry("commands.compose.run", "run", "Run a one-off command as a job"),
-    "start": Entry("commands.compose.lifecycle.start", "start", "Start stopped services"),
-    "stats": Entry(
+    "backup": LazyCommand("commands.compose.data", "backup", "Back up all data of the project"),
+    "build": LazyCommand("commands.compose.build", "build", "Build the services' images on a manager"),
+    "config": LazyCommand(
+        "commands.compose.config", "config", "Parse, resolve and print the project in canonical form"
+    ),
+    "cp": LazyCommand(
+        "commands.compose.containers.cp", "cp", "Copy files between a service's tasks and this host"
+    ),
+    "diff": LazyCommand("commands.compose.diff", "diff", "Show what 'up' would change"),
+    "down": LazyCommand(
+        "commands.compose.down", "down", "Remove the project's services, networks, secrets and configs"
+    ),
+    "events": LazyCommand(
+        "commands.compose.containers.events", "events", "Show the events of the project's tasks"
+    ),
+    "exec": LazyCommand("commands.compose.exec", "run", "Execute a command in a running task"),
+    "history": LazyCommand("commands.compose.history", "history", "List the project's last deployments"),
+    "images": LazyCommand(
+        "commands.compose.containers.images", "images", "List the images of the project's tasks"
+    ),
+    "kill": LazyCommand("commands.compose.lifecycle.stop", "kill", "Kill services, or send them a signal"),
+    "logs": LazyCommand("commands.compose.logs", "logs", "Show the output of the services"),
+    "ls": LazyCommand("commands.compose.ls", "ls", "List Compose projects"),
+    "port": LazyCommand(
+        "commands.compose.containers.port", "port", "Print the address at which a port is published"
+    ),
+    "ps": LazyCommand("commands.compose.ps", "ps", "List the project's tasks"),
+    "pull": LazyCommand("commands.compose.lifecycle.pull", "pull", "Look up newer images, for the next 'up'"),
+    "restart": LazyCommand("commands.compose.lifecycle.start", "restart", "Replace the tasks of services"),
+    "restore": LazyCommand("commands.compose.data", "restore", "Put backups in place of all data of the project"),
+    "rm": LazyCommand("commands.compose.lifecycle.rm", "rm", "Remove stopped services"),
+    "rollback": LazyCommand("commands.compose.history", "rollback", "Return to an earlier deployment"),
+    "run": LazyCommand("commands.compose.run", "run", "Run a one-off command as a job"),
+    "start": LazyCommand("commands.compose.lifecycle.start", "start", "Start stopped services"),
+    "stats": LazyCommand(
         "commands.compose.containers.usage", "stats", "Display the resource usage of the project's tasks"
     ),
-    "stop": Entry("commands.compose.lifecycle.stop", "stop", "Stop services, and keep their data"),
-    "top": Entry("commands.compose.containers.usage", "top", "Display the running processes"),
-    "up": Entry("commands.compose.up", "up", "Create or update the services, and wait until they are healthy"),
-    "version": Entry("commands.compose.version", "version", "Show the version"),
-    "wait": Entry("commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"),
+    "stop": LazyCommand("commands.compose.lifecycle.stop", "stop", "Stop services, and keep their data"),
+    "top": LazyCommand("commands.compose.containers.usage", "top", "Display the running processes"),
+    "up": LazyCommand(
+        "commands.compose.up", "up", "Create or update the services, and wait until they are healthy"
+    ),
+    "version": LazyCommand("commands.compose.version", "version", "Show the version"),
+    "wait": LazyCommand(
+        "commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"
+    ),
 }
 #: Compose's other commands, with what to use instead.
 LACKING_COMMANDS = {

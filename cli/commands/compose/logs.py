@@ -15,7 +15,7 @@ from pyswarm.cli.deploy.deployed import deployed_services
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
-from pyswarm.cli.tasks.log_stream import MOMENT, LogLines, Origin, log_options, received
+from pyswarm.cli.tasks.log_stream import MOMENT, LogLines, LogOrigin, log_options, received
 from pyswarm.cli.tasks.running import node_names
 from pyswarm.cli.tasks.states import slot_of
 from pyswarm.common.docker.log_frames import SYSTEM
@@ -82,7 +82,7 @@ class _Prefixes:
         self._names = {task["ID"]: self._name(task) for task in tasks}
         self._width = max(map(len, self._names.values()), default=0)
 
-    def of(self, origin: Origin) -> str:
+    def of(self, origin: LogOrigin) -> str:
         """The prefix of a task's lines."""
         name = self._names.get(origin.task_id) or self._name_of_new(origin)
         self._width = max(self._width, len(name))
@@ -94,7 +94,7 @@ class _Prefixes:
         slot = slot_of(task)
         return escaped(f"{self._services[task['ServiceID']]}-{self._nodes.get(slot, slot)}")
 
-    def _name_of_new(self, origin: Origin) -> str:
+    def _name_of_new(self, origin: LogOrigin) -> str:
         if origin.node_id not in self._nodes:
             self._nodes = node_names(self._client)
         try:

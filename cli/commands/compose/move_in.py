@@ -21,7 +21,7 @@ from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
 from pyswarm.cli.deploy.move_in.old_project.way_back import go_back
 from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan, plan_move, prepare
 from pyswarm.cli.deploy.move_in.plan.text import KEPT_DATA_HEADING, difference_lines, plan_lines, section
-from pyswarm.cli.deploy.move_in.record import Move, load_move, save_move, unfinished_move, with_record
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, load_move, save_move, unfinished_move, with_record
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject, find_project
 from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings, with_live_paths
 from pyswarm.cli.deploy.plan import Planner
@@ -85,7 +85,9 @@ def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
 
 
 @contextmanager
-def _after_move(client: Client, project: Project, record: Move, request: MoveRequest) -> Iterator[Selection]:
+def _after_move(
+    client: Client, project: Project, record: MoveInRecord, request: MoveRequest
+) -> Iterator[Selection]:
     """Yields an ordinary deployment of a project that has moved in. Copies that ``--keep-live`` names become the
     server's paths first, and are backed up afterwards."""
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
@@ -123,7 +125,7 @@ class _Mover:
         """Plans the move, yields the deployment, and then finishes the move or goes back."""
         client, project = self._client, self._project
         found = find_project(client, project, live_spellings(project, self._request.live_paths))
-        if isinstance(found, Move):
+        if isinstance(found, MoveInRecord):
             with _after_move(client, project, self._finish(found), self._request) as selection:
                 yield selection
             return
@@ -200,7 +202,7 @@ class _Mover:
         self.is_unfinished = False
         raise CliError(outcome)
 
-    def _finish(self, move: Move) -> Move:
+    def _finish(self, move: MoveInRecord) -> MoveInRecord:
         """Stores and returns the finished record, and removes the old containers. The record comes first, because
         there is no way back once some of the containers are gone."""
         finished = replace(move, is_finished=True)

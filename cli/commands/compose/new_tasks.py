@@ -14,7 +14,7 @@ from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.deployed import deployed_services
 from pyswarm.cli.deploy.sidecars import why_blocked
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.shared.errors import CliError
@@ -33,7 +33,9 @@ index_option = click.option(
 )
 
 
-def new_tasks(client: Client, key: str, index: int | None, *, every: bool = False) -> tuple[Snapshot, list[Task]]:
+def new_tasks(
+    client: Client, key: str, index: int | None, *, every: bool = False
+) -> tuple[ProjectSnapshot, list[Task]]:
     """Waits until the service has a new task whose container runs, healthy or not: that of the replica ``index``,
     or any, or with ``every`` all. Raises NotRunning, or CliError if the new tasks fail."""
     project = project_name()
@@ -41,7 +43,7 @@ def new_tasks(client: Client, key: str, index: int | None, *, every: bool = Fals
     if name not in before.services:
         deployed_services(client, project, [key])
 
-    def is_there(service: Service, snapshot: Snapshot) -> bool:
+    def is_there(service: Service, snapshot: ProjectSnapshot) -> bool:
         if _was_rolled_back(service):
             _require_version_of_files(client, key, service)
         tasks, coming = _running(service, snapshot, index), _may_come(service, snapshot, index)
@@ -60,7 +62,7 @@ def new_tasks(client: Client, key: str, index: int | None, *, every: bool = Fals
     return found, _running(found.services[name], found, index)
 
 
-def of_replica(service: Service, snapshot: Snapshot, tasks: list[Task], index: int | None) -> list[Task]:
+def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], index: int | None) -> list[Task]:
     """Those of the replica ``index``, or all without one."""
     if not index:
         return tasks
@@ -73,13 +75,13 @@ def of_replica(service: Service, snapshot: Snapshot, tasks: list[Task], index: i
     return [task for task in tasks if slot_of(task) in slots]
 
 
-def _running(service: Service, snapshot: Snapshot, index: int | None) -> list[Task]:
+def _running(service: Service, snapshot: ProjectSnapshot, index: int | None) -> list[Task]:
     current = {task["ID"] for task in snapshot.current_tasks(service) if is_live(task)}
     tasks = [task for task in snapshot.running(service) if task["ID"] in current]
     return of_replica(service, snapshot, tasks, index)
 
 
-def _may_come(service: Service, snapshot: Snapshot, index: int | None) -> bool:
+def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) -> bool:
     """Whether a slot is still to get a new task that runs."""
     wanted, job = wanted_count(service, snapshot), is_job(mode_of(service["Spec"]))
     newest = {slot_of(task): task for task in snapshot.current_tasks(service)}

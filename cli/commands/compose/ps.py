@@ -10,7 +10,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
 from pyswarm.cli.deploy.deployed import deployed_services
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import has_health_check
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError
@@ -87,7 +87,7 @@ def ps(
         list_rows(rows, _COLUMNS, form, _DEFAULT)
 
 
-def _row(project: str, service: Service, task: Task, snapshot: Snapshot, no_trunc: bool) -> Row:
+def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, no_trunc: bool) -> Row:
     status, container = task["Status"], task["Spec"]["ContainerSpec"]
     name, state = service["Spec"]["Name"], container_state(task)
     # A task with a health check runs once it is healthy, and is stopped when it no longer is.

@@ -20,7 +20,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageEr
 from pyswarm.cli.shared.output import emit
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.one_off.job import Job
+    pass
 
 
 @refused(
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 def run(client: Client, service: str, words: tuple[str, ...], **options: Any) -> None:
     """Run a one-off command as a job, with a service's image, networks, secrets and volumes."""
     # Imported here, so that `--help` does not need PyYAML.
-    from pyswarm.cli.deploy.one_off.job import Job, job_key
+    from pyswarm.cli.deploy.one_off.job import OneOffJob, job_key
     from pyswarm.cli.deploy.one_off.task import attach_to, exit_code, follow_log
 
     detach = options["detach"]
@@ -66,7 +66,7 @@ def run(client: Client, service: str, words: tuple[str, ...], **options: Any) ->
     with nullcontext() if detach else _removed_afterwards(client, name):
         # Standard output is the command's alone.
         with redirect_stdout(sys.stderr):
-            job = Job(service, key, overrides, not options["no_deps"], options["service_ports"])
+            job = OneOffJob(service, key, overrides, not options["no_deps"], options["service_ports"])
             _create(client, project, job, options, is_attached=is_attached)
         if detach:
             emit(name)
@@ -102,7 +102,9 @@ def _may_attach(client: Client, with_input: bool) -> bool:
     return is_admin
 
 
-def _create(client: Client, project: Project, job: "Job", options: dict[str, Any], *, is_attached: bool) -> None:
+def _create(
+    client: Client, project: Project, job: "OneOffJob", options: dict[str, Any], *, is_attached: bool
+) -> None:
     """Creates the job and what it lacks of the project, and waits for its dependencies. Existing services stay as
     they are."""
     from pyswarm.cli.composefile.cluster.translate import translate

@@ -11,7 +11,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.shared.errors import CliError
 
 if TYPE_CHECKING:
@@ -23,12 +23,12 @@ timeout_option = click.option(
 )
 
 
-class Targets(NamedTuple):
+class SelectedServices(NamedTuple):
     """``names`` are those in the swarm. ``missing`` are the selected services of the files that are not deployed.
     ``files`` is None if only a project's name was given."""
 
     project: str
-    snapshot: Snapshot
+    snapshot: ProjectSnapshot
     names: list[str]
     missing: list[str]
     files: Project | None
@@ -46,7 +46,9 @@ class Targets(NamedTuple):
         return next(found, name.removeprefix(f"{self.project}_"))
 
 
-def targets(client: Client, keys: Sequence[str], *, orphans: bool = False, one_offs: bool = False) -> Targets:
+def targets(
+    client: Client, keys: Sequence[str], *, orphans: bool = False, one_offs: bool = False
+) -> SelectedServices:
     """The named services, or else those of the active profiles. ``orphans`` adds all others, and ``one_offs`` the
     jobs of ``compose run``."""
     # Imported here, so that `--help` does not need the translation.
@@ -69,4 +71,4 @@ def targets(client: Client, keys: Sequence[str], *, orphans: bool = False, one_o
         for name, key in sorted(run_of.items())
         if (one_offs or not key) and (everything or (service_name(project, key) if key else name) in selected)
     ]
-    return Targets(project, snapshot, names, missing, files)
+    return SelectedServices(project, snapshot, names, missing, files)

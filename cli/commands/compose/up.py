@@ -15,7 +15,7 @@ from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.history.lock import Lock
+    pass
 
 #: Scripts for Compose have these. They change output or questions that ``up`` does not have here.
 _without_effect = together(
@@ -144,7 +144,7 @@ def _locked_selection(
     *,
     move_in: bool,
     asks: bool,
-) -> Iterator[tuple[Selection, "Lock"]]:
+) -> Iterator[tuple[Selection, "HeldProjectLock"]]:
     """Yields what is to be deployed, and the project's lock. A move holds the lock from its first look at the
     hosts to the end of its way back."""
     from pyswarm.cli.deploy.history.lock import project_lock

@@ -13,7 +13,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client, refused
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.input_files import TooLarge, read_input
+from pyswarm.cli.shared.input_files import InputTooLarge, read_input
 from pyswarm.cli.shared.key_values import pairs
 from pyswarm.cli.shared.labels import warn_of_labels
 from pyswarm.cli.shared.output import Row, each, emit, emit_lines, list_rows, natural, parse_filters
@@ -32,7 +32,7 @@ def content(kind: str, path: str) -> bytes:
     try:
         data = read_input(path, max_bytes(kind))
     except OSError as exc:
-        cause = wrong_size(kind) if isinstance(exc, TooLarge) else exc.strerror
+        cause = wrong_size(kind) if isinstance(exc, InputTooLarge) else exc.strerror
         raise CliError(f"cannot read from {where}: {cause}") from exc
     if not data:
         raise CliError(f"cannot read from {where}: data is empty")

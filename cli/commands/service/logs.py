@@ -13,7 +13,7 @@ from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes
 from pyswarm.cli.specs.mode import completions_of, mode_of
-from pyswarm.cli.tasks.log_stream import LogLines, Origin, log_options, received
+from pyswarm.cli.tasks.log_stream import LogLines, LogOrigin, log_options, received
 from pyswarm.cli.tasks.running import service_or_task
 from pyswarm.cli.tasks.states import slot_of
 from pyswarm.common.docker.log_frames import STDOUT
@@ -72,7 +72,7 @@ def logs(
         Client(client.host), width, resolve=not no_resolve, task_ids=not no_task_ids, trunc=not no_trunc
     )
 
-    def prefix(origin: Origin) -> str:
+    def prefix(origin: LogOrigin) -> str:
         name = names.of(origin.node_id, origin.service_id, origin.task_id)
         pairs = (
             ",".join(f"{key}={value}" for key, value in sorted(origin.details.items())) + " " if details else ""

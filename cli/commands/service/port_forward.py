@@ -13,8 +13,8 @@ from typing import NamedTuple
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.host import Host
-from pyswarm.cli.api.http import Reply, Stream
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.api.http import HttpReply, SocketLike
 from pyswarm.cli.parsing.base import ParsedType, command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, note
@@ -104,7 +104,7 @@ def _listen(ports: Ports) -> list[socket.socket]:
 class Forwarder:
     """Sends all connections to one task for as long as it runs, and then to the one that ``target`` means."""
 
-    def __init__(self, host: Host, target: str, task: RunningTask) -> None:
+    def __init__(self, host: DaemonHost, target: str, task: RunningTask) -> None:
         self._host = host
         self._target = target
         self._task = task
@@ -133,7 +133,7 @@ class Forwarder:
             except OSError:
                 pass  # the tool has closed its connection
 
-    def _connect(self, client: Client, port: int) -> tuple[Reply, Stream]:
+    def _connect(self, client: Client, port: int) -> tuple[HttpReply, SocketLike]:
         until_s = time.monotonic() + REPLACEMENT_TIMEOUT_S
         while True:
             task = self._task
@@ -153,7 +153,7 @@ class Forwarder:
             note(f"the task has ended: forwarding to a new one, {self._task.name}")
 
 
-def _relay(client: Client, local: socket.socket, reply: Reply, remote: Stream) -> None:
+def _relay(client: Client, local: socket.socket, reply: HttpReply, remote: SocketLike) -> None:
     """Returns when both directions have ended."""
 
     def send() -> None:

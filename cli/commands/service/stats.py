@@ -21,7 +21,7 @@ _EVERY_S = 1.0
 _CLEAR = "\x1b[H\x1b[2J"
 
 
-class Sample(NamedTuple):
+class StatsSample(NamedTuple):
     """What an engine says of a container, and when."""
 
     at_s: float
@@ -46,7 +46,7 @@ def follow_stats(
     client: Client, tasks: Callable[[], list[RunningTask]], show: Callable[[list[Row]], None], *, no_stream: bool
 ) -> None:
     """Calls ``show`` every second, with rows of ``COLUMNS``. They have the container's whole id as ``ID``."""
-    before: dict[str, Sample] = {}
+    before: dict[str, StatsSample] = {}
     names = node_names(client)
     while True:
         began_s = time.monotonic()
@@ -72,13 +72,13 @@ def _wanted(client: Client, targets: tuple[str, ...]) -> list[RunningTask]:
     return list(dict.fromkeys(task for target in targets for task in running_tasks(client, target)))
 
 
-def _sample(client: Client, task: RunningTask) -> Sample:
+def _sample(client: Client, task: RunningTask) -> StatsSample:
     query = {"stream": "false", "one-shot": "true"}
     found = client.get(f"/containers/{task.container}/stats", **query)
-    return Sample(time.monotonic(), found)
+    return StatsSample(time.monotonic(), found)
 
 
-def _row(task: RunningTask, nodes: dict[str, str], before: Sample | None, now: Sample) -> Row:
+def _row(task: RunningTask, nodes: dict[str, str], before: StatsSample | None, now: StatsSample) -> Row:
     memory = now.stats.get("memory_stats") or {}
     limit = memory.get("limit", 0)
     used = used_memory(memory)
@@ -100,13 +100,13 @@ def _row(task: RunningTask, nodes: dict[str, str], before: Sample | None, now: S
     }
 
 
-def cpu_percent(before: Sample, now: Sample) -> float:
+def cpu_percent(before: StatsSample, now: StatsSample) -> float:
     """The processor time between two samples; 100 is one core."""
     used_ns = _cpu_ns(now) - _cpu_ns(before)
     return max(0.0, used_ns / 1e7 / max(now.at_s - before.at_s, 1e-3))
 
 
-def _cpu_ns(sample: Sample) -> int:
+def _cpu_ns(sample: StatsSample) -> int:
     usage = (sample.stats.get("cpu_stats") or {}).get("cpu_usage") or {}
     return int(usage.get("total_usage", 0))
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.stack.deployment import Deployment, StackFile, allowed_by_policy
+from pyswarm.cli.deploy.stack.deployment import StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import fail_with
@@ -60,7 +60,7 @@ def deploy(
     images = {image_of(spec) for spec in wanted.services}
     auths = {image: registry_auth(image) for image in images} if with_registry_auth else {}
     outlast_elections(client)
-    deployment = Deployment(client, stack)
+    deployment = StackDeployer(client, stack)
     if (needed := needs(loaded.config)) and (allowed := allowed_by_policy(client)) is not None:
         check_policy(needed, loaded.files, allowed)
     names = {spec["Name"] for spec in wanted.services}

@@ -13,7 +13,7 @@ from pyswarm.cli.api.ssh_host import destination_of
 from pyswarm.cli.commands.support.archive import Archive
 from pyswarm.cli.commands.support.hosts import local_run_dir, over_ssh, through_swarm
 from pyswarm.cli.commands.support.redaction import Redactor
-from pyswarm.cli.commands.support.state import State, swarm_state
+from pyswarm.cli.commands.support.state import SwarmAnswers, swarm_state
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon
 from pyswarm.cli.shared.output import emit_lines, warn
@@ -67,14 +67,14 @@ def support(client: Client, output: str | None, nodes: tuple[str, ...], destinat
     emit_lines([str(target)])
 
 
-def _state(client: Client, *, has_other_sources: bool) -> State:
+def _state(client: Client, *, has_other_sources: bool) -> SwarmAnswers:
     """A daemon that is down is an error only if nothing can be collected without it."""
     try:
         client.get("/version")
     except NoDaemon as exc:
         if not has_other_sources:
             raise
-        return State({}, {"the swarm's state": str(exc)}, [])
+        return SwarmAnswers({}, {"the swarm's state": str(exc)}, [])
     except DaemonError:
         pass  # its engine is down, and the daemon can tell the rest
     finally:

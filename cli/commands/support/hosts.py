@@ -6,10 +6,10 @@ from contextlib import closing
 from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.endpoint import DAEMON_DATA_DIRECTORY, DEFAULT_SOCKET, Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DAEMON_DATA_DIRECTORY, DEFAULT_SOCKET, DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import SshHost
-from pyswarm.cli.commands.support.state import State, in_parallel
+from pyswarm.cli.commands.support.state import SwarmAnswers, in_parallel
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.nodes.host_report import collect_report, files_in, hostname_in, report_script
@@ -25,7 +25,7 @@ class HostReport(NamedTuple):
     error: str = ""
 
 
-def local_run_dir(endpoint: Endpoint) -> str:
+def local_run_dir(endpoint: DaemonEndpoint) -> str:
     """The run directory of the daemon at ``endpoint``, if it is installed on this host; otherwise empty."""
     if endpoint.is_remote:
         return ""
@@ -46,7 +46,9 @@ def over_ssh(destination: str) -> HostReport:
     return _parsed("".join(f"{line}\n" for line in lines))
 
 
-def through_swarm(host: Host, state: State, refs: Sequence[str], known: set[str]) -> Iterator[HostReport]:
+def through_swarm(
+    host: DaemonHost, state: SwarmAnswers, refs: Sequence[str], known: set[str]
+) -> Iterator[HostReport]:
     """Yields the reports of the daemon's own host and of the nodes that ``refs`` name, by default all, except for
     the hostnames that are ``known``."""
     info = state.answers.get("info", {})

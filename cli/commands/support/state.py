@@ -6,7 +6,7 @@ from contextlib import closing
 from typing import Any, NamedTuple, TypeVar
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.shared.errors import DaemonError, NoDaemon
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ _OTHERS = {
 }
 
 
-class State(NamedTuple):
+class SwarmAnswers(NamedTuple):
     """The answers by name, and the errors of those that are missing. ``stale`` names the answers that are one
     manager's own knowledge, as no leader answered."""
 
@@ -45,9 +45,9 @@ class State(NamedTuple):
     stale: list[str]
 
 
-def swarm_state(host: Host) -> State:
+def swarm_state(host: DaemonHost) -> SwarmAnswers:
     """Sends all requests at once, as each may wait for a leader."""
-    state = State({}, {}, [])
+    state = SwarmAnswers({}, {}, [])
 
     def ask(client: Client, name: str) -> None:
         try:
@@ -70,7 +70,7 @@ def _answer(client: Client, name: str, stale: list[str]) -> Any:
         return answer
 
 
-def in_parallel(host: Host, ask: Callable[[Client, T], R], items: Iterable[T]) -> Iterator[R]:
+def in_parallel(host: DaemonHost, ask: Callable[[Client, T], R], items: Iterable[T]) -> Iterator[R]:
     """Calls ``ask`` for each item with a connection of its own, and yields the results in order."""
 
     def call(item: T) -> R:

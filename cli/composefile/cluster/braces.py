@@ -62,9 +62,9 @@ def _is_valid(text: str, service_name: str, labels: Mapping[str, str]) -> bool:
     """Tries it as the managers do."""
     # Imported here, as few projects have such text, and commands start faster.
     from pyswarm.common.docker.templates import sample_values, try_expand
-    from pyswarm.common.gotemplate import Budget
+    from pyswarm.common.gotemplate import StepBudget
 
-    return try_expand(text, sample_values(service_name, dict(labels)), Budget()) is not None
+    return try_expand(text, sample_values(service_name, dict(labels)), StepBudget()) is not None
 
 
 def _change_mount(mount: dict[str, Any], change: Callable[[str], str]) -> None:

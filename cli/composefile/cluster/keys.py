@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 
 
-class Decision(NamedTuple):
+class KeySupport(NamedTuple):
     """``applied``: as on one host. ``adapted``: the code that translates the key says what differs. ``no effect``:
     nothing that runs depends on it. ``ignored``: with a notice. ``refused``: with an error."""
 
@@ -22,23 +22,23 @@ class Decision(NamedTuple):
     exceptions: tuple[Any, ...] = ()
 
 
-APPLIED, ADAPTED, NO_EFFECT = Decision("applied"), Decision("adapted"), Decision("no effect")
-_WINDOWS = Decision("refused", "it is for Windows containers", ("default",))
-_REAL_TIME = Decision("refused", "tasks have no real-time scheduling")
-_MAC_ADDRESS = Decision("ignored", "a task's MAC address follows from its IP address")
-_IPV4_ONLY = Decision("ignored", "overlay networks have IPv4 only")
-_ALLOCATED = Decision("ignored", "the swarm allocates addresses from the whole subnet")
-_ONE_GATEWAY = Decision("ignored", "tasks reach the outside through their host, whatever their networks")
-_NO_DRIVERS = Decision("refused", "the swarm stores secrets itself; use file or environment")
+APPLIED, ADAPTED, NO_EFFECT = KeySupport("applied"), KeySupport("adapted"), KeySupport("no effect")
+_WINDOWS = KeySupport("refused", "it is for Windows containers", ("default",))
+_REAL_TIME = KeySupport("refused", "tasks have no real-time scheduling")
+_MAC_ADDRESS = KeySupport("ignored", "a task's MAC address follows from its IP address")
+_IPV4_ONLY = KeySupport("ignored", "overlay networks have IPv4 only")
+_ALLOCATED = KeySupport("ignored", "the swarm allocates addresses from the whole subnet")
+_ONE_GATEWAY = KeySupport("ignored", "tasks reach the outside through their host, whatever their networks")
+_NO_DRIVERS = KeySupport("refused", "the swarm stores secrets itself; use file or environment")
 
 
-def _all(decision: Decision, keys: str) -> dict[str, Decision]:
+def _all(decision: KeySupport, keys: str) -> dict[str, KeySupport]:
     return dict.fromkeys(keys.split(), decision)
 
 
 #: Path of a mapping -> its keys. ``*`` stands for any name or list item. A decision covers all that is below its
 #: key, except for mappings that are listed themselves.
-KEYS: dict[str, dict[str, Decision]] = {
+KEYS: dict[str, dict[str, KeySupport]] = {
     "": {
         **_all(APPLIED, "configs include name networks secrets services volumes"),
         **_all(NO_EFFECT, "models version"),
@@ -59,31 +59,33 @@ KEYS: dict[str, dict[str, Decision]] = {
             "volumes_from",
         ),
         **_all(NO_EFFECT, "attach cpu_count cpu_percent develop pull_refresh_after"),
-        "annotations": Decision("ignored", "use labels"),
-        "cgroup_parent": Decision("ignored", "tasks are in the engine's own cgroup"),
-        "domainname": Decision("ignored", "write the full name as hostname"),
-        "external_links": Decision("ignored", "services on a shared network find each other by their own names"),
+        "annotations": KeySupport("ignored", "use labels"),
+        "cgroup_parent": KeySupport("ignored", "tasks are in the engine's own cgroup"),
+        "domainname": KeySupport("ignored", "write the full name as hostname"),
+        "external_links": KeySupport("ignored", "services on a shared network find each other by their own names"),
         "mac_address": _MAC_ADDRESS,
-        "oom_kill_disable": Decision("ignored", "use oom_score_adj"),
-        "userns_mode": Decision("ignored", "tasks are in the user namespace that their engine is set to use"),
-        "cgroup": Decision("refused", "tasks have the engine's default cgroup namespace", ("private",)),
+        "oom_kill_disable": KeySupport("ignored", "use oom_score_adj"),
+        "userns_mode": KeySupport("ignored", "tasks are in the user namespace that their engine is set to use"),
+        "cgroup": KeySupport("refused", "tasks have the engine's default cgroup namespace", ("private",)),
         "cpu_rt_period": _REAL_TIME,
         "cpu_rt_runtime": _REAL_TIME,
         "credential_spec": _WINDOWS,
-        "device_cgroup_rules": Decision("refused", "name each device under devices"),
+        "device_cgroup_rules": KeySupport("refused", "name each device under devices"),
         "isolation": _WINDOWS,
-        "models": Decision("refused", "run the model's server as a service"),
-        "post_start": Decision("refused", "make it a part of command"),
-        "pre_start": Decision("refused", "make it a service, and wait for it with service_completed_successfully"),
-        "pre_stop": Decision("refused", "let the program do it when it receives stop_signal"),
-        "provider": Decision("refused", "a swarm runs containers only"),
-        "runtime": Decision("refused", "set default-runtime in the engines' daemon.json", ("runc", "nvidia")),
-        "use_api_socket": Decision("refused", "mount the socket under volumes"),
-        "uts": Decision("refused", "for the host's name, write hostname: '{{.Node.Hostname}}'"),
+        "models": KeySupport("refused", "run the model's server as a service"),
+        "post_start": KeySupport("refused", "make it a part of command"),
+        "pre_start": KeySupport(
+            "refused", "make it a service, and wait for it with service_completed_successfully"
+        ),
+        "pre_stop": KeySupport("refused", "let the program do it when it receives stop_signal"),
+        "provider": KeySupport("refused", "a swarm runs containers only"),
+        "runtime": KeySupport("refused", "set default-runtime in the engines' daemon.json", ("runc", "nvidia")),
+        "use_api_socket": KeySupport("refused", "mount the socket under volumes"),
+        "uts": KeySupport("refused", "for the host's name, write hostname: '{{.Node.Hostname}}'"),
     },
     "services.*.blkio_config": {
         **_all(APPLIED, "device_read_bps device_read_iops device_write_bps device_write_iops weight"),
-        "weight_device": Decision("refused", "use weight, which holds for all devices"),
+        "weight_device": KeySupport("refused", "use weight, which holds for all devices"),
     },
     "services.*.depends_on.*": {"condition": APPLIED, **_all(ADAPTED, "required restart")},
     "services.*.deploy.resources.reservations": {
@@ -95,9 +97,9 @@ KEYS: dict[str, dict[str, Decision]] = {
         "ipv4_address": ADAPTED,
         "gw_priority": _ONE_GATEWAY,
         "priority": _ONE_GATEWAY,
-        "interface_name": Decision("ignored", "the engine names a task's interfaces"),
+        "interface_name": KeySupport("ignored", "the engine names a task's interfaces"),
         "ipv6_address": _IPV4_ONLY,
-        "link_local_ips": Decision("ignored", "a task has one address on each network"),
+        "link_local_ips": KeySupport("ignored", "a task has one address on each network"),
         "mac_address": _MAC_ADDRESS,
     },
     "services.*.ports.*": {
@@ -112,13 +114,13 @@ KEYS: dict[str, dict[str, Decision]] = {
     },
     "networks.*.ipam": {
         "config": APPLIED,
-        "driver": Decision("refused", "the swarm allocates addresses itself", ("default",)),
-        "options": Decision("ignored", "the swarm allocates addresses itself"),
+        "driver": KeySupport("refused", "the swarm allocates addresses itself", ("default",)),
+        "options": KeySupport("ignored", "the swarm allocates addresses itself"),
     },
     "networks.*.ipam.config.*": {
         "subnet": APPLIED,
         **_all(_ALLOCATED, "aux_addresses ip_range"),
-        "gateway": Decision("ignored", "the gateway is the subnet's first address"),
+        "gateway": KeySupport("ignored", "the gateway is the subnet's first address"),
     },
     "volumes.*": _all(APPLIED, "driver driver_opts external labels name"),
     "secrets.*": {
@@ -127,7 +129,7 @@ KEYS: dict[str, dict[str, Decision]] = {
     },
     "configs.*": _all(APPLIED, "content environment external file labels name template_driver"),
 }
-_UNKNOWN = Decision("refused", "leave it out")
+_UNKNOWN = KeySupport("refused", "leave it out")
 
 
 def check_keys(model: Config, notices: Notices) -> None:

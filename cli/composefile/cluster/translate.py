@@ -6,7 +6,7 @@ from pyswarm.cli.composefile.cluster import networks, scheduling, secrets_config
 from pyswarm.cli.composefile.cluster.braces import escape_braces
 from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.keys import check_keys
-from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.cluster.mounts.translate import add_mounts
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.old_names import add_replica_names, old_names_of
@@ -17,7 +17,7 @@ from pyswarm.cli.composefile.cluster.resources import host_limits, resources
 from pyswarm.cli.composefile.cluster.updates import update_labels
 from pyswarm.cli.composefile.cluster.values import picked
 from pyswarm.cli.composefile.convert.clashes import check_ports
-from pyswarm.cli.composefile.convert.host import Need, needs
+from pyswarm.cli.composefile.convert.host import NeededPermission, needs
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import Stack, stack_of
 from pyswarm.cli.composefile.project.model import Project
@@ -37,8 +37,8 @@ class Translation(NamedTuple):
     stack: Stack
     resolve_image: dict[str, str]
     notices: list[str]
-    needs: list[Need]
-    storage: Storage
+    needs: list[NeededPermission]
+    storage: ProjectStorage
     #: The keys of the services that publish a port of the routing mesh on ``[::]``.
     ipv6_services: tuple[str, ...] = ()
 

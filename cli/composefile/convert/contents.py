@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, position_of
-from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file
+from pyswarm.cli.shared.input_files import MIB, InputTooLarge, read_file
 from pyswarm.common.docker.file_limits import max_bytes, wrong_size
 
 if TYPE_CHECKING:  # the swarm's types take long to import
@@ -37,7 +37,7 @@ def read_contents(stack: Stack, files: list[Value]) -> Iterator[tuple["FileKind"
 def _read(kind: str, path: str) -> bytes:
     try:
         data = read_file(path, max_bytes(kind))
-    except TooLarge as exc:
+    except InputTooLarge as exc:
         raise ValueError(f"{path}: {wrong_size(kind)}") from exc
     except OSError as exc:
         raise ValueError(f"cannot read {path}: {exc.strerror}") from exc

@@ -96,7 +96,7 @@ def dependencies(stack: str, service: Config, services: dict[str, Config]) -> li
     ]
 
 
-class Need(NamedTuple):
+class NeededPermission(NamedTuple):
     """A permission of the swarm's policy that a key of a service needs."""
 
     service: str
@@ -104,12 +104,16 @@ class Need(NamedTuple):
     permission: str
 
 
-def needs(config: Config) -> list[Need]:
+def needs(config: Config) -> list[NeededPermission]:
     """The permissions that all services need."""
-    return [Need(name, *pair) for name, service in config["services"].items() for pair in _permissions(service)]
+    return [
+        NeededPermission(name, *pair)
+        for name, service in config["services"].items()
+        for pair in _permissions(service)
+    ]
 
 
-def check_policy(found: Collection[Need], files: list[Value], allowed: Collection[str]) -> None:
+def check_policy(found: Collection[NeededPermission], files: list[Value], allowed: Collection[str]) -> None:
     """Raises ComposeError for a permission that the swarm's policy does not grant, before anything is created."""
     for need in found:
         if need.permission not in allowed:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.project.model import ProjectOptions
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.shared.errors import CliError
 
@@ -19,7 +19,7 @@ _OVERRIDE_NAMES = (
 STDIN = "-"
 
 
-class Location(NamedTuple):
+class ProjectLocation(NamedTuple):
     """``files`` are absolute, or ``-``. ``missing`` are variables that env files needed and nothing defined."""
 
     files: list[str]
@@ -29,7 +29,7 @@ class Location(NamedTuple):
     warnings: list[str]
 
 
-def locate(options: ProjectOptions, environment: Mapping[str, str], budget: Budget) -> Location:
+def locate(options: ProjectOptions, environment: Mapping[str, str], budget: SizeBudget) -> ProjectLocation:
     """Raises CliError if there is no Compose file."""
     named = options.env_files or listed(environment.get("COMPOSE_ENV_FILES", ""))
     has_default = not named and environment.get("COMPOSE_DISABLE_ENV_FILE", "").lower() not in ("1", "t", "true")
@@ -47,11 +47,11 @@ def locate(options: ProjectOptions, environment: Mapping[str, str], budget: Budg
     if has_default and directory != start:
         variables, also_missing = with_env_files(variables, dotenv_in(directory), budget)
         missing |= also_missing
-    return Location(files, directory, variables, missing, warnings)
+    return ProjectLocation(files, directory, variables, missing, warnings)
 
 
 def with_env_files(
-    environment: Mapping[str, str], paths: Sequence[str], budget: Budget
+    environment: Mapping[str, str], paths: Sequence[str], budget: SizeBudget
 ) -> tuple[dict[str, str], set[str]]:
     """``environment`` with the files' variables that it lacks, and the names that the files missed."""
     files = EnvFiles(environment, budget)

@@ -7,10 +7,10 @@ from pyswarm.cli.composefile.project.consistency import check_consistency
 from pyswarm.cli.composefile.project.defaults import add_defaults
 from pyswarm.cli.composefile.project.model import Project, ProjectOptions
 from pyswarm.cli.composefile.project.name import given_name, normalized_name
-from pyswarm.cli.composefile.project.sources import Scope, Sources
+from pyswarm.cli.composefile.project.sources import FileScope, SourceReader
 from pyswarm.cli.composefile.project.variables import resolve_variables
 from pyswarm.cli.composefile.stack.schema import NEWEST
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.interpolation import ComposeInterpolation
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.cli.shared.errors import CliError
@@ -18,12 +18,12 @@ from pyswarm.cli.shared.errors import CliError
 
 def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Project:
     """Raises CliError, mostly with file, line and key."""
-    budget = Budget()
+    budget = SizeBudget()
     location = discovery.locate(options, environment, budget)
-    sources = Sources(budget)
+    sources = SourceReader(budget)
     name = _name(options, location, sources, budget)
     variables = {**location.environment, "COMPOSE_PROJECT_NAME": name}
-    source = sources.read(location.files, Scope(location.directory, variables))
+    source = sources.read(location.files, FileScope(location.directory, variables))
     model = schema.FILE.read(source, "", NEWEST)
     model.pop("version", None)
     if source.data.keys() <= {"version"}:
@@ -60,11 +60,13 @@ def load_project(options: ProjectOptions, environment: Mapping[str, str]) -> Pro
 
 def find_name(options: ProjectOptions, environment: Mapping[str, str]) -> str:
     """The project's name alone, which a mistake in the rest of its files does not hide. Raises CliError."""
-    budget = Budget()
-    return _name(options, discovery.locate(options, environment, budget), Sources(budget), budget)
+    budget = SizeBudget()
+    return _name(options, discovery.locate(options, environment, budget), SourceReader(budget), budget)
 
 
-def _name(options: ProjectOptions, location: discovery.Location, sources: Sources, budget: Budget) -> str:
+def _name(
+    options: ProjectOptions, location: discovery.ProjectLocation, sources: SourceReader, budget: SizeBudget
+) -> str:
     """The given name, or the last ``name`` in the files, or else the directory's."""
     if given := given_name(options.name, location.environment):
         return given

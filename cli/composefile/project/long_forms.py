@@ -10,7 +10,7 @@ from typing import Any
 from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, rewritten
 from pyswarm.cli.composefile.stack.schema import NEWEST
 from pyswarm.cli.composefile.syntax import ports, volumes, words
-from pyswarm.cli.composefile.syntax.budget import VALUES_OF_A_PORT, Budget
+from pyswarm.cli.composefile.syntax.budget import VALUES_OF_A_PORT, SizeBudget
 from pyswarm.cli.composefile.syntax.scalars import DATE_TAG, as_text, go_time
 from pyswarm.cli.composefile.syntax.shapes import STRING, converted, kind_of
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
@@ -101,7 +101,7 @@ def _hosts(value: Value, _path: str) -> Value:
     return value._replace(data=found)
 
 
-def _ports(budget: Budget, value: Value, path: str) -> Value:
+def _ports(budget: SizeBudget, value: Value, path: str) -> Value:
     if not isinstance(value.data, list):
         return value
     found = []
@@ -115,7 +115,7 @@ def _ports(budget: Budget, value: Value, path: str) -> Value:
     return value._replace(data=found)
 
 
-def _words(budget: Budget, warnings: list[str], value: Value, path: str) -> Value:
+def _words(budget: SizeBudget, warnings: list[str], value: Value, path: str) -> Value:
     def split(line: str) -> list[str]:
         found, ignored = words.split_as_compose(line)
         budget.spend(value, path, values=len(found))
@@ -179,7 +179,7 @@ _RULES: dict[str, Rewrite] = {
 }
 
 
-def in_long_form(document: Value, budget: Budget, warnings: list[str]) -> Value:
+def in_long_form(document: Value, budget: SizeBudget, warnings: list[str]) -> Value:
     """The document with long forms only; adds to ``warnings``. Raises ComposeError."""
     growing: dict[str, Rewrite] = {
         "services.*.ports": partial(_ports, budget),

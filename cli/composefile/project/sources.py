@@ -16,7 +16,7 @@ from pyswarm.cli.composefile.project.patterns import RESET, Patterns, Rewrite, r
 from pyswarm.cli.composefile.project.selection import REFERABLE
 from pyswarm.cli.composefile.stack.load import MAX_FILE_BYTES
 from pyswarm.cli.composefile.stack.schema import NEWEST
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.document import documents
 from pyswarm.cli.composefile.syntax.interpolation import ComposeInterpolation
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
@@ -30,7 +30,7 @@ MAX_CHAIN = 50
 _REMOTE = re.compile(r"[a-z]+://|git@")
 
 
-class Scope(NamedTuple):
+class FileScope(NamedTuple):
     """Where a file's relative paths start, and its variables. ``including``: the files whose includes led here."""
 
     directory: Path
@@ -43,16 +43,16 @@ class _Services(NamedTuple):
     files that were needed."""
 
     file: str
-    scope: Scope
+    scope: FileScope
     by_name: dict[str, Value]
     bases: dict[str, "_Services"]
 
 
-class Sources:
+class SourceReader:
     """Reads files, and collects what is learned on the way: ``warnings``, ``missing`` variables, the variables of
     each file (``environments``), and how bind mounts' sources were written (``written_binds``)."""
 
-    def __init__(self, budget: Budget) -> None:
+    def __init__(self, budget: SizeBudget) -> None:
         self._budget = budget
         self._parsed: dict[str, list[Value]] = {}
         self._documents = 0
@@ -72,7 +72,7 @@ class Sources:
             self._parsed[path] = documents(content, "stdin" if path == STDIN else shown(path), self._budget)
         return self._parsed[path]
 
-    def read(self, paths: Sequence[str], scope: Scope, named_at: tuple[Value, str] | None = None) -> Value:
+    def read(self, paths: Sequence[str], scope: FileScope, named_at: tuple[Value, str] | None = None) -> Value:
         """The files merged in their order, with absolute paths. Raises CliError."""
         layers = []
         for path in paths:
@@ -82,7 +82,7 @@ class Sources:
         result = rewritten(without_repeats(settled(reduce(merged, layers))), _DEFAULT_CONTEXT)
         return with_absolute_paths(result, scope.directory, scope.environment, self.written_binds)
 
-    def _prepared(self, path: str, scope: Scope, named_at: tuple[Value, str] | None) -> list[Value]:
+    def _prepared(self, path: str, scope: FileScope, named_at: tuple[Value, str] | None) -> list[Value]:
         is_repeated = path in self._parsed and named_at is not None
         interpolation = ComposeInterpolation(scope.environment, self._budget)
         found = []
@@ -100,7 +100,7 @@ class Sources:
         self.missing |= interpolation.missing
         return found
 
-    def _with_includes(self, document: Value, scope: Scope) -> Value:
+    def _with_includes(self, document: Value, scope: FileScope) -> Value:
         include = document.get("include")
         if include is None:
             return document
@@ -114,7 +114,7 @@ class Sources:
             document = merged(included._replace(data=objects), document)
         return document
 
-    def _included(self, entry: dict[str, Any], scope: Scope, named_at: tuple[Value, str]) -> Value:
+    def _included(self, entry: dict[str, Any], scope: FileScope, named_at: tuple[Value, str]) -> Value:
         paths = [_local(path, scope, named_at) for path in entry.get("path", ())]
         if not paths:
             raise ComposeError(*named_at, "must have a path")
@@ -127,9 +127,9 @@ class Sources:
         env_files = [_local(path, scope, named_at) for path in entry.get("env_file", ())] or dotenv_in(directory)
         environment, missing = with_env_files(scope.environment, env_files, self._budget)
         self.missing |= missing
-        return self.read(paths, Scope(directory, environment, scope.including), named_at)
+        return self.read(paths, FileScope(directory, environment, scope.including), named_at)
 
-    def _with_bases(self, document: Value, path: str, scope: Scope) -> Value:
+    def _with_bases(self, document: Value, path: str, scope: FileScope) -> Value:
         given = document.get("services")
         if given is None or not isinstance(given.data, dict):
             return document
@@ -171,7 +171,7 @@ class Sources:
         return services.bases[path]
 
 
-def _local(path: str, scope: Scope, named_at: tuple[Value, str]) -> str:
+def _local(path: str, scope: FileScope, named_at: tuple[Value, str]) -> str:
     if _REMOTE.match(path):
         raise ComposeError(
             *named_at, "remote Compose files are not supported; download the file and name its path"
@@ -183,7 +183,7 @@ def _without(mapping: Value, key: str) -> Value:
     return mapping._replace(data={name: value for name, value in mapping.items() if name != key})
 
 
-def _with_own_variables(document: Value, environment: Mapping[str, str], budget: Budget) -> Value:
+def _with_own_variables(document: Value, environment: Mapping[str, str], budget: SizeBudget) -> Value:
     """A name alone in a list of variables gets its value now, as an included project has variables of its own."""
 
     def complete(variables: Value, path: str) -> Value:

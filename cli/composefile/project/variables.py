@@ -7,11 +7,11 @@ from typing import Any
 
 from pyswarm.cli.composefile.project.discovery import shown
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 
 
-def resolve_variables(project: Project, name: str, budget: Budget) -> set[str]:
+def resolve_variables(project: Project, name: str, budget: SizeBudget) -> set[str]:
     """Changes the service in place, and returns the variables that its files missed. Raises CliError."""
     service = project.model["services"][name]
     own = _inherited(project, name, service.get("environment", {}), budget)
@@ -38,7 +38,7 @@ def resolve_variables(project: Project, name: str, budget: Budget) -> set[str]:
 
 
 def _inherited(
-    project: Project, service: str, variables: Mapping[str, str | None], budget: Budget
+    project: Project, service: str, variables: Mapping[str, str | None], budget: SizeBudget
 ) -> dict[str, str | None]:
     """A name without a value takes the project's, if there is one."""
     found = {name: project.environment.get(name) for name, value in variables.items() if value is None}

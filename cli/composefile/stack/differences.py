@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from pyswarm.cli.composefile.syntax import ports, words
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.composefile.syntax.matching import matching
 from pyswarm.cli.composefile.syntax.scalars import DATE_TAG
@@ -26,7 +26,7 @@ def unread_dotenv(directory: Path, unset: Collection[str], environment: Mapping[
     if not unset:
         return None
     path = directory / ".env"
-    variables = _as_compose(path, environment, Budget()) or {}
+    variables = _as_compose(path, environment, SizeBudget()) or {}
     if not (names := [name for name in unset if variables.get(name)]):
         return None
     return (
@@ -40,7 +40,7 @@ class EnvFileComparison:
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
         # Not the stack's budget: a warning must not make a stack too large.
-        self._budget = Budget()
+        self._budget = SizeBudget()
         self._seen: set[str] = set()
 
     def warnings(self, path: str, variables: Mapping[str, str]) -> Iterator[str]:
@@ -56,7 +56,7 @@ class EnvFileComparison:
             )
 
 
-def _as_compose(path: Path, environment: Mapping[str, str], budget: Budget) -> dict[str, str] | None:
+def _as_compose(path: Path, environment: Mapping[str, str], budget: SizeBudget) -> dict[str, str] | None:
     """None if Compose could not read it. A pipe is left alone, as it can be read only once."""
     with suppress(CliError, OSError):
         if path.is_file():

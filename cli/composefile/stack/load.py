@@ -9,7 +9,7 @@ from typing import NamedTuple
 from pyswarm.cli.composefile.stack import differences, schema
 from pyswarm.cli.composefile.stack.foreign import check_foreign
 from pyswarm.cli.composefile.syntax import document
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.interpolation import StackInterpolation, with_dollars_escaped
 from pyswarm.cli.composefile.syntax.merge import Config, merged
 from pyswarm.cli.composefile.syntax.shapes import FormatVersion
@@ -55,7 +55,7 @@ class _Loader:
         self._folder = folder
         self._environment = environment
         self._interpolate = interpolate
-        self._budget = Budget()
+        self._budget = SizeBudget()
         self._interpolation = StackInterpolation(environment, self._budget)
         self._env_files = differences.EnvFileComparison(environment)
         self._without_value: set[str] = set()

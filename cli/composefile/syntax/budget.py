@@ -26,7 +26,7 @@ _SHORT_FORMS: dict[str, Callable[[str], int]] = {
 }
 
 
-class Budget:
+class SizeBudget:
     """Counts the values and characters of all files of a stack."""
 
     def __init__(self) -> None:

@@ -14,7 +14,7 @@ from yaml.composer import Composer
 from yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from yaml.parser import Parser
 
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.scalars import DATE_TAG, go_time, resolve
 from pyswarm.cli.composefile.syntax.scanner import LenientScanner
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
@@ -42,7 +42,7 @@ class _Nodes(LenientScanner, Parser, Composer):
         self._file = file
         self._depth = 0
         # All nodes exist before the first value does, so they are counted on their own.
-        self._written = Budget()
+        self._written = SizeBudget()
         LenientScanner.__init__(self, text)
         Parser.__init__(self)
         Composer.__init__(self)
@@ -80,7 +80,7 @@ def _check_depth(depth: int, where: Value) -> None:
         raise ComposeError(where, "", f"this is nested too deeply: the limit is {MAX_DEPTH} levels")
 
 
-def documents(content: bytes, file: str, budget: Budget | None = None) -> list[Value]:
+def documents(content: bytes, file: str, budget: SizeBudget | None = None) -> list[Value]:
     """The top-level mappings of all documents in a file, without empty ones; there is at least one. Raises
     CliError, mostly with file, line and key. The files of a stack share a ``budget``."""
     try:
@@ -88,7 +88,7 @@ def documents(content: bytes, file: str, budget: Budget | None = None) -> list[V
     except UnicodeDecodeError as exc:
         line = content[: exc.start].count(b"\n") + 1
         raise CliError(f"{file}:{line}: this is not YAML: the text is not encoded in UTF-8") from exc
-    budget = budget or Budget()
+    budget = budget or SizeBudget()
     found: list[Value] = []
     try:
         nodes = _Nodes(text, file)
@@ -144,7 +144,7 @@ def _is_tab_before(mark: Any) -> bool:
 class _Values:
     """Converts the nodes of one file to values."""
 
-    def __init__(self, file: str, budget: Budget) -> None:
+    def __init__(self, file: str, budget: SizeBudget) -> None:
         self._file = file
         self._open: set[int] = set()
         self._budget = budget

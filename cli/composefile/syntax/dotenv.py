@@ -6,7 +6,7 @@ from collections import ChainMap
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.interpolation import ComposeInterpolation
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value
 from pyswarm.cli.shared.errors import CliError
@@ -38,7 +38,7 @@ class EnvFiles:
     """Collects the ``variables`` of env files; a later one wins. A variable within a value is looked up in
     ``environment``, and then among those read so far. A name alone takes its value from ``environment``."""
 
-    def __init__(self, environment: Mapping[str, str], budget: Budget) -> None:
+    def __init__(self, environment: Mapping[str, str], budget: SizeBudget) -> None:
         self.variables: dict[str, str] = {}
         self._environment = environment
         self._budget = budget

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.value import ComposeError, Value, member
 from pyswarm.common.text import excerpt
 
@@ -35,7 +35,7 @@ class Interpolation(ABC):
     """Replaces variables by their values in ``environment``; ``unset`` are those that it lacks, and
     ``missing`` those of them without a default."""
 
-    def __init__(self, environment: Mapping[str, str], budget: Budget) -> None:
+    def __init__(self, environment: Mapping[str, str], budget: SizeBudget) -> None:
         self._environment = environment
         self._budget = budget
         self.unset: set[str] = set()

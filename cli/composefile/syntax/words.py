@@ -55,14 +55,14 @@ def split(line: str) -> list[str]:
     return words
 
 
-class Command(NamedTuple):
+class SplitCommand(NamedTuple):
     """``ignored`` is the end of the line from the first unquoted shell operator on, which Compose drops."""
 
     words: list[str]
     ignored: str
 
 
-def split_as_compose(line: str) -> Command:
+def split_as_compose(line: str) -> SplitCommand:
     """Splits as Compose does. There are no comments; backticks and ``$(...)`` keep words together and stay in
     them; the command ends at one of ``; & | < >``. Raises ValueError."""
     words: list[str] = []
@@ -92,7 +92,7 @@ def split_as_compose(line: str) -> Command:
         raise ValueError(f"{_QUOTES[closing]} is not closed")
     if start is not None:
         words.append("".join(word))
-    return Command(words, line[end:].strip())
+    return SplitCommand(words, line[end:].strip())
 
 
 def _after(character: str, closing: str, word: list[str]) -> str:

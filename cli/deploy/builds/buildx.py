@@ -7,9 +7,9 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-from pyswarm.cli.api.endpoint import DEFAULT_SOCKET, Endpoint
+from pyswarm.cli.api.endpoint import DEFAULT_SOCKET, DaemonEndpoint
 from pyswarm.cli.api.remote.address import parse_address
-from pyswarm.cli.deploy.builds.sources import Source
+from pyswarm.cli.deploy.builds.sources import BuildSource
 from pyswarm.cli.shared.errors import CliError
 
 #: Keys whose value, or each of whose values, is the value of a flag.
@@ -33,7 +33,7 @@ def is_usable() -> bool:
         return False
 
 
-def build(endpoint: Endpoint, source: Source, *, quiet: bool) -> None:
+def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None:
     """Lets buildx print its progress on standard error. Raises CliError."""
     environment = {name: value for name, value in os.environ.items() if name not in _ENDPOINT_VARIABLES}
     # Attestations have the time of the build, so each build from the cache would be another image.
@@ -56,7 +56,7 @@ def build(endpoint: Endpoint, source: Source, *, quiet: bool) -> None:
         )
 
 
-def endpoint_flags(endpoint: Endpoint) -> list[str]:
+def endpoint_flags(endpoint: DaemonEndpoint) -> list[str]:
     """The flags with which ``docker`` reaches the same daemon."""
     url, tls, _ = endpoint
     if url.startswith("ssh://") and not parse_address(url).path:
@@ -67,7 +67,7 @@ def endpoint_flags(endpoint: Endpoint) -> list[str]:
     return [f"--host={url}", mode, f"--tlscacert={tls.ca}", f"--tlscert={tls.cert}", f"--tlskey={tls.key}"]
 
 
-def flags(source: Source) -> Iterator[str]:
+def flags(source: BuildSource) -> Iterator[str]:
     """The flags of ``docker buildx build``, except those of secrets."""
     build, options = source.build, source.build.options
     yield f"--file={source.path or ('-' if source.content else options.get('dockerfile', 'Dockerfile'))}"

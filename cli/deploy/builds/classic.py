@@ -10,7 +10,7 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.builds.context import ARCHIVED_DOCKERFILE
-from pyswarm.cli.deploy.builds.sources import Source
+from pyswarm.cli.deploy.builds.sources import BuildSource
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.registry_auth import credentials
 from pyswarm.common.docker.image import registry_of
@@ -23,7 +23,7 @@ _BUILDKIT_KEYS = (
 _REMEDY = "needs BuildKit: install docker with its buildx plugin on this machine, and leave DOCKER_BUILDKIT unset"
 
 
-def check(project: Project, source: Source) -> None:
+def check(project: Project, source: BuildSource) -> None:
     """Raises CliError for what only BuildKit can build."""
     options, keys = source.build.options, ("services", source.build.service, "build")
     for key in _BUILDKIT_KEYS:
@@ -39,7 +39,7 @@ def check(project: Project, source: Source) -> None:
         raise CliError(f"{source.path}:{feature.line}: {feature.name} {_REMEDY}")
 
 
-def build(client: Client, source: Source, *, quiet: bool) -> None:
+def build(client: Client, source: BuildSource, *, quiet: bool) -> None:
     """Prints the builder's output on standard error. Raises CliError."""
 
     def write_body(send: Callable[[bytes], None]) -> None:
@@ -64,7 +64,7 @@ def _text(message: dict[str, Any]) -> str:
     return str(message.get("stream", ""))
 
 
-def _query(source: Source) -> list[tuple[str, str]]:
+def _query(source: BuildSource) -> list[tuple[str, str]]:
     build, options = source.build, source.build.options
     ulimits = [{"Name": name, "Soft": soft, "Hard": hard} for name, soft, hard in build.ulimits]
     values = {
@@ -89,7 +89,7 @@ def _query(source: Source) -> list[tuple[str, str]]:
     ]
 
 
-def _registry_header(source: Source) -> dict[str, str]:
+def _registry_header(source: BuildSource) -> dict[str, str]:
     """The user's credentials for the registries of the base images, and for no others."""
     addresses = {address_of(registry_of(image)) for image in source.dockerfile.images}
     found = {

@@ -21,7 +21,7 @@ _MAX_IGNORE_BYTES = MIB
 _CHUNK_BYTES = 1 << 16
 
 
-class Context(NamedTuple):
+class BuildContext(NamedTuple):
     """A directory, and the patterns of its ignore file."""
 
     directory: Path
@@ -74,7 +74,7 @@ class Context(NamedTuple):
                     pending.append(f"{name}/")
 
 
-def read_context(directory: Path, dockerfile: Path | None = None) -> Context:
+def read_context(directory: Path, dockerfile: Path | None = None) -> BuildContext:
     """A Dockerfile's own ignore file has precedence over the directory's. Raises CliError."""
     own = [Path(f"{dockerfile}{IGNORE_FILE}")] if dockerfile else []
     for path in (*own, directory / IGNORE_FILE):
@@ -84,8 +84,8 @@ def read_context(directory: Path, dockerfile: Path | None = None) -> Context:
             continue
         except (OSError, ValueError) as exc:
             raise CliError(f"cannot read {path}: {getattr(exc, 'strerror', None) or exc}") from exc
-        return Context(directory, patterns)
-    return Context(directory, ())
+        return BuildContext(directory, patterns)
+    return BuildContext(directory, ())
 
 
 def _patterns(content: bytes) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.builds import Build, builds_of
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.builds import buildx, classic
-from pyswarm.cli.deploy.builds.sources import Source, read_sources
+from pyswarm.cli.deploy.builds.sources import BuildSource, read_sources
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.ids import new_id
 
@@ -41,7 +41,7 @@ def build_images(client: Client, project: Project, force: bool = False, quiet: b
     return fetched + run_builds(client, project, unbuilt, quiet=quiet)
 
 
-def run_builds(client: Client, project: Project, sources: list[Source], *, quiet: bool) -> list[str]:
+def run_builds(client: Client, project: Project, sources: list[BuildSource], *, quiet: bool) -> list[str]:
     """Builds each source, and returns the names of the images. Raises CliError."""
     if not sources:
         return []
@@ -72,7 +72,7 @@ def run_builds(client: Client, project: Project, sources: list[Source], *, quiet
     return [source.build.image for source in sources]
 
 
-def old_engine_remedy(source: Source, engine_version: str, *, has_buildx: bool) -> str:
+def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: bool) -> str:
     """What to do if the Dockerfile has syntax that the engine is too old for; else empty. BuildKit downloads the
     frontend that a ``# syntax`` line names, and the classic builder ignores that line."""
     feature = source.dockerfile.too_recent_for(engine_version)
@@ -86,7 +86,7 @@ def old_engine_remedy(source: Source, engine_version: str, *, has_buildx: bool) 
     )
 
 
-def _fetch(client: Client, source: Source, key: str, *, quiet: bool) -> bool:
+def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> bool:
     """Gives this manager the build that services run, as if it had been made here. Building it again would
     replace their tasks. Returns False if it does not arrive."""
     image = source.build.image
@@ -109,12 +109,12 @@ def _remove_source_tags(client: Client, image: str, local: Mapping[str, Any]) ->
             client.delete(f"/images/{tag}")
 
 
-def _add_source_tag(client: Client, source: Source) -> None:
+def _add_source_tag(client: Client, source: BuildSource) -> None:
     repository, _, tag = source_tag(source).rpartition(":")
     client.post(f"/images/{source.build.image}/tag", repo=repository, tag=tag)
 
 
-def source_tag(source: Source) -> str:
+def source_tag(source: BuildSource) -> str:
     """The second name of an image that was built from this source."""
     return _tag_prefix(source.build.image) + source.digest[:_DIGEST_CHARS]
 
@@ -124,10 +124,10 @@ def _tag_prefix(image: str) -> str:
     return f"{repository}:{tag[:_MAX_TAG_CHARS]}-source-"
 
 
-def _outdated(client: Client, project: Project, sources: list[Source]) -> list[tuple[Source, str]]:
+def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> list[tuple[BuildSource, str]]:
     """The sources whose images are outdated, each with the key of a service's build from it, if a node has one."""
 
-    def is_forced(source: Source) -> bool:
+    def is_forced(source: BuildSource) -> bool:
         return bool(project.model["services"].get(source.build.service, {}).get("pull_policy") == "build")
 
     local = _local_images(client) if sources else {}
@@ -142,7 +142,7 @@ def _outdated(client: Client, project: Project, sources: list[Source]) -> list[t
     ]
 
 
-def _built_elsewhere(source: Source, local: Mapping[str, Any], everywhere: list[Any]) -> bool:
+def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: list[Any]) -> bool:
     """Whether the image that the swarm would select, this manager's or else the newest, is from this source."""
     image = source.build.image
     tagged = [found for found in everywhere if image in found["RepoTags"]]

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.composefile.cluster.builds import Build, build_of, is_remote
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.builds.context import Context, read_context
+from pyswarm.cli.deploy.builds.context import BuildContext, read_context
 from pyswarm.cli.deploy.builds.dockerfile import Dockerfile, ExpandsTooFar, analyze
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MIB, read_file
@@ -20,21 +20,21 @@ _MAX_DOCKERFILE_BYTES = 4 * MIB
 _NOT_IN_DIGEST = ("context", "dockerfile", "additional_contexts", "secrets", "ssh", "cache_from", "cache_to")
 
 
-class Source(NamedTuple):
+class BuildSource(NamedTuple):
     """A build with its input. ``context`` is None for a URL, which the engine fetches. ``path`` is None unless
     the Dockerfile is a local file. ``digest`` covers all input but base images from outside the project."""
 
     build: Build
-    context: Context | None
+    context: BuildContext | None
     path: Path | None
     content: bytes
     dockerfile: Dockerfile
     digest: str = ""
 
 
-def read_sources(project: Project, builds: list[Build]) -> list[Source]:
+def read_sources(project: Project, builds: list[Build]) -> list[BuildSource]:
     """These builds, each after the project's builds whose images it uses. Raises CliError for missing input."""
-    sources: dict[str, Source] = {}
+    sources: dict[str, BuildSource] = {}
     pending = list(builds)
     while pending:
         build = pending.pop(0)
@@ -49,14 +49,14 @@ def read_sources(project: Project, builds: list[Build]) -> list[Source]:
         message = f"the images are built from each other: {' -> '.join(cycle)}"
         raise project.error("services", sources[cycle[0]].build.service, "build", message=message) from exc
     # Services often share a context.
-    digest_of = cache(Context.digest)
+    digest_of = cache(BuildContext.digest)
     for image in order:
         digest = _digest(sources[image], [sources[base].digest for base in bases[image]], digest_of)
         sources[image] = sources[image]._replace(digest=digest)
     return [sources[image] for image in order]
 
 
-def with_options(source: Source, options: dict[str, Any], args: dict[str, str]) -> Source:
+def with_options(source: BuildSource, options: dict[str, Any], args: dict[str, str]) -> BuildSource:
     """Applies the command line. The digest stays, so that ``up`` deploys this build instead of replacing it."""
     build = source.build._replace(options={**source.build.options, **options, "args": source.build.args | args})
     return source._replace(build=build, dockerfile=_analyzed(build, source.content))
@@ -69,7 +69,7 @@ def _analyzed(build: Build, content: bytes) -> Dockerfile:
         raise CliError(f"cannot build {build.service}: {exc}") from exc
 
 
-def _read(project: Project, build: Build) -> Source:
+def _read(project: Project, build: Build) -> BuildSource:
     options, keys = build.options, ("services", build.service, "build")
     context, path, content = None, None, options.get("dockerfile_inline", "").encode()
     if not is_remote(options["context"]):
@@ -85,7 +85,7 @@ def _read(project: Project, build: Build) -> Source:
         context = read_context(directory, path)
     if b"\0" in content:
         raise project.error(*keys, "dockerfile", message="Docker reads it only as UTF-8: save it in that encoding")
-    return Source(build, context, path, content, _analyzed(build, content))
+    return BuildSource(build, context, path, content, _analyzed(build, content))
 
 
 def _dockerfile_path(directory: Path, name: str) -> Path:
@@ -96,14 +96,14 @@ def _dockerfile_path(directory: Path, name: str) -> Path:
     )
 
 
-def _bases(source: Source) -> list[str]:
+def _bases(source: BuildSource) -> list[str]:
     """A Dockerfile that starts from its own image's name extends the registry's."""
     contexts = source.build.options.get("additional_contexts", {}).values()
     images = (*source.dockerfile.images, *(context.removeprefix("docker-image://") for context in contexts))
     return [image for image in images if image != source.build.image]
 
 
-def _digest(source: Source, bases: list[str], digest_of: Callable[[Context], str]) -> str:
+def _digest(source: BuildSource, bases: list[str], digest_of: Callable[[BuildContext], str]) -> str:
     options = source.build.options
     parts = [
         {name: value for name, value in options.items() if name not in _NOT_IN_DIGEST},

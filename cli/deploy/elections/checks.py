@@ -7,20 +7,20 @@ import re
 from collections.abc import Callable
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.resend import Change, Check
+from pyswarm.cli.api.resend import ChangeRequest, ResendCheck
 from pyswarm.cli.deploy.elections import objects, operations
 
 _NAME = "[^/]+"
 _ENGINE = f"(?:/pyswarm/nodes/{_NAME}/engine)?"
 
 
-def _harmless_twice(_client: Client, _change: Change) -> Check:
-    return Check()
+def _harmless_twice(_client: Client, _change: ChangeRequest) -> ResendCheck:
+    return ResendCheck()
 
 
 #: Patterns of a method and a path. The first match counts.
-_CHECKS: tuple[tuple[str, Callable[[Client, Change], Check]], ...] = (
-    ("DELETE .*", objects.Removal),
+_CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] = (
+    ("DELETE .*", objects.ObjectRemoval),
     ("POST /(services|networks|secrets|configs)/create", objects.Creation),
     (f"POST /services/{_NAME}/update", objects.ServiceUpdate),
     (f"POST /(secrets|configs)/{_NAME}/update", objects.FileUpdate),
@@ -44,7 +44,7 @@ def outlast_elections(client: Client) -> None:
     client.resend_with(_check_of)
 
 
-def _check_of(client: Client, change: Change) -> Check | None:
+def _check_of(client: Client, change: ChangeRequest) -> ResendCheck | None:
     for pattern, make_check in _CHECKS:
         if re.fullmatch(pattern, f"{change.method} {change.path}"):
             return make_check(client, change)

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.resend import Change, Check, Stored
+from pyswarm.cli.api.resend import ChangeRequest, ResendCheck, Stored
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
@@ -20,20 +20,20 @@ from pyswarm.common.errors import UpdateOutOfSequence
 Spec = Mapping[str, Any]
 
 
-class _ObjectCheck(Check):
-    def __init__(self, client: Client, change: Change) -> None:
+class _ObjectCheck(ResendCheck):
+    def __init__(self, client: Client, change: ChangeRequest) -> None:
         self._client, self._change = client, change
 
     def _read_object(self) -> Any:
         """Returns the object that an update is for."""
         return self._client.get(self._change.path.removesuffix("/update"))
 
-    def _with_version_of(self, found: Any) -> Change:
+    def _with_version_of(self, found: Any) -> ChangeRequest:
         query = {**dict(self._change.query), "version": str(found["Version"]["Index"])}
         return self._change._replace(query=list(query.items()))
 
 
-class Removal(_ObjectCheck):
+class ObjectRemoval(_ObjectCheck):
     """An object that is gone has been removed."""
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | None:
@@ -63,7 +63,7 @@ class ServiceUpdate(_ObjectCheck):
     """An update was stored if the service has its spec, or has been rolled back from it. Every update runs a job,
     also with the spec that the job has already, so a job's update was stored if the job has a new run."""
 
-    def __init__(self, client: Client, change: Change) -> None:
+    def __init__(self, client: Client, change: ChangeRequest) -> None:
         super().__init__(client, change)
         self._runs_job = is_job(mode_of(change.body)) and not has_schedule(change.body)
         self._run_before = _run_of(self._read_object()) if self._runs_job else 0
@@ -75,7 +75,7 @@ class ServiceUpdate(_ObjectCheck):
         is_stored = _run_of(job) != self._run_before and _is_same(self._client, job["Spec"], self._change.body)
         return Stored({}) if is_stored else None
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | Change | None:
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | ChangeRequest | None:
         if refusal.code != UpdateOutOfSequence.code:
             return None
         if self._runs_job:
@@ -107,7 +107,7 @@ class FileUpdate(_ObjectCheck):
     """A secret's content cannot be read. But the same content makes no further version of a secret or config, so
     the update is sent again with the present version."""
 
-    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Change | None:
+    def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> ChangeRequest | None:
         if was_resent and refusal.code == UpdateOutOfSequence.code:
             return self._with_version_of(self._read_object())
         return None

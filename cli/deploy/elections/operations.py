@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import unquote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.resend import Change, Check, Stored
+from pyswarm.cli.api.resend import ChangeRequest, ResendCheck, Stored
 from pyswarm.cli.shared.output import warn
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.volumes.names import on_host, split_ref
@@ -16,8 +16,8 @@ from pyswarm.common.volumes.names import on_host, split_ref
 _PATH = "/pyswarm/operations"
 
 
-class _OperationCheck(Check):
-    def __init__(self, client: Client, change: Change) -> None:
+class _OperationCheck(ResendCheck):
+    def __init__(self, client: Client, change: ChangeRequest) -> None:
         self._client, self._change = client, change
         *_, quoted_name, self._verb = change.path.split("/")
         #: The project or the volume that the request is for.

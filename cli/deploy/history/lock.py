@@ -20,7 +20,7 @@ _POLL_S = 0.5
 _REQUEST_TIMEOUT_S = 5.0
 
 
-class Lock(NamedTuple):
+class HeldProjectLock(NamedTuple):
     """``token`` is empty if the managers have a release without locks and histories."""
 
     project: str
@@ -42,21 +42,21 @@ def machine_name() -> str:
 @contextmanager
 def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
-) -> Iterator[Lock]:
+) -> Iterator[HeldProjectLock]:
     """Waits for the lock, and holds it. With ``may_change_nothing``, it is stored only once it is renewed or a
     deployment begins. From here on, the client outlasts elections."""
     outlast_elections(client)
     path = project_path(project, "lock")
     query = {"token": new_id(), "command": command, "client": machine_name()}
     if (granted := _acquire(client, path, {**query, "store": str(int(not may_change_nothing))})) is None:
-        yield Lock(project, "")
+        yield HeldProjectLock(project, "")
         return
     ended = threading.Event()
     renewal = threading.Thread(target=_renew, args=(client, path, query, ended), name="lock", daemon=True)
     renewal.start()
     releasing = Client(client.host, _REQUEST_TIMEOUT_S)
     try:
-        yield Lock(project, query["token"], granted.get("IsHalfDone", False))
+        yield HeldProjectLock(project, query["token"], granted.get("IsHalfDone", False))
         # After an error, its connection may be in the middle of a request, or to a host that is gone.
         releasing = client
     finally:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from pyswarm.cli.deploy.plan import Plan, ServiceChange
+from pyswarm.cli.deploy.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule
@@ -14,7 +14,7 @@ _GIT_TIMEOUT_S = 5.0
 _MAX_KEYS = 3
 
 
-def describe(project: str, directory: Path, plan: Plan, renames: Sequence[Rename]) -> dict[str, Any]:
+def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence[Rename]) -> dict[str, Any]:
     """The fields of a ``DeploymentNote``. They name what has changed, but have no values."""
     return {
         "Commit": _commit(directory),
@@ -26,7 +26,7 @@ def describe(project: str, directory: Path, plan: Plan, renames: Sequence[Rename
     }
 
 
-def _changes(prefix: str, plan: Plan, renames: Sequence[Rename]) -> Iterator[str]:
+def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
     for name, change in sorted(plan.services.items()):
         yield ("+{}" if change.action == "create" else "{} ({})").format(name.removeprefix(prefix), _keys(change))
     gone = {service["Spec"]["Name"] for service in plan.steps.gone} | {rename.old for rename in renames}
@@ -43,7 +43,7 @@ def _keys(change: ServiceChange) -> str:
     return abridged(found, _MAX_KEYS) or "restart"
 
 
-def _data_changes(plan: Plan) -> Iterator[str]:
+def _data_changes(plan: ProjectPlan) -> Iterator[str]:
     for name, change in sorted(plan.services.items()):
         if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
             yield f"what the job {name} has done stays"

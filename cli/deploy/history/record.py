@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import Lock, machine_name, project_path
+from pyswarm.cli.deploy.history.lock import HeldProjectLock, machine_name, project_path
 from pyswarm.cli.shared.errors import CliError, ReportedError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.command_lines import command_line, option
@@ -19,7 +19,7 @@ def deployments(client: Client, project: str) -> list[Any]:
 class Recorder:
     """For the one deployment that is made under a lock."""
 
-    def __init__(self, client: Client, lock: Lock) -> None:
+    def __init__(self, client: Client, lock: HeldProjectLock) -> None:
         self._client = client
         self._lock = lock
         self._has_begun = False

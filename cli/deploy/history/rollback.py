@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.history.lock import Lock, project_path
+from pyswarm.cli.deploy.history.lock import HeldProjectLock, project_path
 from pyswarm.cli.deploy.snapshot import take_snapshot
 from pyswarm.cli.deploy.spec_diff import Difference, difference_line, differences
 from pyswarm.cli.deploy.stopping import start_services
@@ -45,7 +45,7 @@ def _differences(step: ServiceStep) -> list[Difference]:
     return [] if step.present is None else differences(shown(step.present), shown(step.wanted), {})
 
 
-def apply(client: Client, lock: Lock, plan: RollbackPlan, *, with_data: bool) -> None:
+def apply(client: Client, lock: HeldProjectLock, plan: RollbackPlan, *, with_data: bool) -> None:
     """Gives the services their earlier specs, and starts those that are stopped. Does not wait for tasks."""
     emit_lines(f"Removing service {name}" for name in plan.removed_first)
     emit_lines(f"{'Creating' if s.is_created else 'Updating'} service {s.wanted.name}" for s in plan.services)
@@ -54,13 +54,13 @@ def apply(client: Client, lock: Lock, plan: RollbackPlan, *, with_data: bool) ->
     start_services(client, now, [n for n in plan.running if n in now.services and is_stopped(now.services[n])])
 
 
-def remove_added(client: Client, lock: Lock, plan: RollbackPlan) -> None:
+def remove_added(client: Client, lock: HeldProjectLock, plan: RollbackPlan) -> None:
     """Removes the services that were added since. The code that was rolled back may have needed them until now."""
     if plan.removed_last:
         emit_lines(f"Removing service {name}" for name in plan.removed_last)
         _send(client, lock, number=str(plan.number), prune="1")
 
 
-def _send(client: Client, lock: Lock, **query: str) -> None:
+def _send(client: Client, lock: HeldProjectLock, **query: str) -> None:
     path = project_path(lock.project, "rollback")
     warn(client.request("POST", path, {"token": lock.token, **query}))

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.http import Reply
+from pyswarm.cli.api.http import HttpReply
 from pyswarm.common.docker.foreign import ForeignHost, ForeignQuery
 
 _EVERYTHING = ForeignQuery()
@@ -44,7 +44,7 @@ class NodeEngine:
             inspected["Config"]["MacAddress"] = mac_address
         return inspected
 
-    def stream(self, endpoint: str, **query: str) -> Reply:
+    def stream(self, endpoint: str, **query: str) -> HttpReply:
         """Sends a ``GET`` request whose answer is no JSON."""
         return self._client.stream(self.prefix + endpoint, query)
 

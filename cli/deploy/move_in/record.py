@@ -35,7 +35,7 @@ class OldContainer(msgspec.Struct, frozen=True):
     was_paused: bool = False
 
 
-class Move(msgspec.Struct, frozen=True):
+class MoveInRecord(msgspec.Struct, frozen=True):
     """The stored record. ``MovedIn`` describes the fields that have no comment here.
 
     Release 0.5 wrote the fields up to ``is_finished``, so all later ones need a default.
@@ -78,7 +78,7 @@ def moved_project(client: Client, project: Project) -> Project:
     return project if move is None else with_record(project, move)
 
 
-def with_record(project: Project, move: Move) -> Project:
+def with_record(project: Project, move: MoveInRecord) -> Project:
     """Returns the project as if its files had the data and the settings that the record keeps."""
     return with_kept_settings(with_moved_data(project, move.moved_in), move.settings)
 
@@ -93,7 +93,7 @@ def unfinished_move(project: str, command: str) -> str:
     )
 
 
-def load_move(client: Client, project: str) -> Move | None:
+def load_move(client: Client, project: str) -> MoveInRecord | None:
     """Returns the project's record, if it has one. Raises CliError."""
     config = _find_config(client, project)
     if config is None:
@@ -101,17 +101,17 @@ def load_move(client: Client, project: str) -> Move | None:
     return decode_move(base64.b64decode(config["Spec"]["Data"]), config["Spec"]["Name"], project)
 
 
-def decode_move(data: bytes, config_name: str, project: str) -> Move:
+def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
     """Returns the record that a config holds. Raises CliError if the config is damaged."""
     try:
-        return msgspec.json.decode(data, type=Move)
+        return msgspec.json.decode(data, type=MoveInRecord)
     except UNREADABLE_DATA as exc:
         raise CliError(
             f"the config {config_name}, which says where {project} has its data, cannot be read: {exc}"
         ) from exc
 
 
-def save_move(client: Client, project: str, move: Move) -> None:
+def save_move(client: Client, project: str, move: MoveInRecord) -> None:
     """Stores the record, and replaces an earlier record of the project."""
     data = base64.b64encode(msgspec.json.encode(move)).decode()
     config = _find_config(client, project)

@@ -13,8 +13,8 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 from pyswarm.cli.deploy.history.record import deployments
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
-from pyswarm.cli.deploy.move_out.tags import Action, HostImage, LastImage, ReturnHost, TagChange, plan_tags
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.deploy.move_out.tags import HostImage, LastImage, ReturnHost, TagAction, TagChange, plan_tags
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time
@@ -82,7 +82,7 @@ def _plan(client: Client, project: str, service_ids: Collection[str], origin_id:
     return plan_tags(list(last_images.values()), hosts, has_moved_in=bool(origin_id))
 
 
-def _data_node_ids(client: Client, snapshot: Snapshot) -> set[str]:
+def _data_node_ids(client: Client, snapshot: ProjectSnapshot) -> set[str]:
     """Returns the nodes on which the project keeps data, except for the data that global services have on all."""
     following = {
         service["ID"] for service in snapshot.services.values() if "Global" not in service["Spec"]["Mode"]
@@ -94,7 +94,7 @@ def _data_node_ids(client: Client, snapshot: Snapshot) -> set[str]:
     return node_ids
 
 
-def _last_tasks(snapshot: Snapshot, service_ids: Collection[str]) -> list[Task]:
+def _last_tasks(snapshot: ProjectSnapshot, service_ids: Collection[str]) -> list[Task]:
     """Returns the task of each service that has last got a container, the newest task last. A task of the present
     spec counts first, as the task of an update that was rolled back is newer than those that went on running."""
     found = []
@@ -112,7 +112,7 @@ def _container_id(task: Task) -> str:
 
 
 def _last_image(
-    client: Client, project: str, snapshot: Snapshot, task: Task, images: Sequence[HostImage]
+    client: Client, project: str, snapshot: ProjectSnapshot, task: Task, images: Sequence[HostImage]
 ) -> LastImage | None:
     """Returns the image of a task. None if no host has it, or if the Compose file itself names a digest."""
     name, _, digest = task["Spec"]["ContainerSpec"]["Image"].partition("@")
@@ -185,12 +185,12 @@ def _tag_users(engine: NodeEngine, project: str) -> dict[str, list[str]]:
 def _apply(client: Client, change: TagChange) -> str:
     """Makes the change and reports it. Returns why the tag stays as it is, or ""."""
     host, tag = change.host, change.image.tag
-    if change.action is Action.KEEP_FOR_UPDATE:
+    if change.action is TagAction.KEEP_FOR_UPDATE:
         return "an image of that name waits for the next 'pyswarm compose up'"
-    if change.action is Action.KEEP_FOR_OTHERS:
+    if change.action is TagAction.KEEP_FOR_OTHERS:
         return f"that tag is also used by {abridged(sorted(host.tag_users[tag]))}"
     try:
-        if change.action is Action.TAG:
+        if change.action is TagAction.TAG:
             repository, _, short_tag = tag.rpartition(":")
             NodeEngine(client, host.node_id).post(f"/images/{change.image_id}/tag", repo=repository, tag=short_tag)
         elif error := _fetch(client, change):

@@ -48,7 +48,7 @@ class ReturnHost(NamedTuple):
     tag_users: Mapping[str, Sequence[str]]
 
 
-class Action(enum.Enum):
+class TagAction(enum.Enum):
     """What happens to one tag of one host."""
 
     TAG = enum.auto()
@@ -60,7 +60,7 @@ class Action(enum.Enum):
 class TagChange(NamedTuple):
     """``image_id`` is empty if the host lacks the image, and ``former_id`` if the host lacks the tag."""
 
-    action: Action
+    action: TagAction
     host: ReturnHost
     image: LastImage
     image_id: str
@@ -79,10 +79,10 @@ def plan_tags(images: Sequence[LastImage], hosts: Sequence[ReturnHost], *, has_m
             if tagged is None and not image_id and not (has_moved_in and len(hosts) == 1):
                 continue
             if image.has_pending_update:
-                action = Action.KEEP_FOR_UPDATE
+                action = TagAction.KEEP_FOR_UPDATE
             elif tagged is not None and host.tag_users.get(image.tag):
-                action = Action.KEEP_FOR_OTHERS
+                action = TagAction.KEEP_FOR_OTHERS
             else:
-                action = Action.TAG if image_id else Action.FETCH
+                action = TagAction.TAG if image_id else TagAction.FETCH
             changes.append(TagChange(action, host, image, image_id, tagged.id if tagged is not None else ""))
     return changes

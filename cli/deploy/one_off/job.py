@@ -15,7 +15,7 @@ _LEFT_OUT = ("container_name", "healthcheck", "ports", "scale")
 _KEPT_OF_DEPLOY = ("placement", "resources")
 
 
-class Job(NamedTuple):
+class OneOffJob(NamedTuple):
     """``key`` is the job's name among the project's services. ``overrides`` replace the service's keys, except
     that its ``environment`` is added to."""
 
@@ -32,7 +32,7 @@ def job_key(project: str, service: str, unique: str) -> str:
     return service[: max(1, MAX_SERVICE_NAME_CHARS - len(f"{project}_{suffix}"))] + suffix
 
 
-def with_job(project: Project, job: Job) -> Project:
+def with_job(project: Project, job: OneOffJob) -> Project:
     """The project with the job in place of its service. That counts as left out, so the job gets its data."""
     services = project.model["services"]
     given = services[job.service]

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.plan import Plan
+from pyswarm.cli.deploy.plan import ProjectPlan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
@@ -18,7 +18,7 @@ MAX_WAIT_S = 30
 _MAX_NAMED = 5
 
 
-def back_up_before(client: Client, project: str, plan: Plan) -> tuple[str, ...]:
+def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str, ...]:
     """Takes the backup if the plan changes an image or runs a job."""
     specs = [change.request.spec for change in plan.services.values()]
     runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)

@@ -55,7 +55,7 @@ class StackFile(NamedTuple):
         return self.kind, self.spec["Name"]
 
 
-class Steps(NamedTuple):
+class DeploymentSteps(NamedTuple):
     """What a deployment updates, removes and creates. ``gone`` are services as the daemon lists them."""
 
     present_files: list[StackFile]
@@ -72,7 +72,7 @@ def allowed_by_policy(client: Client) -> list[str] | None:
     return None if policy is None else list(policy.get("Allowed") or ())
 
 
-class Deployment:
+class StackDeployer:
     """Makes the cluster's objects match those of a stack, and keeps existing ones where possible."""
 
     def __init__(
@@ -91,7 +91,7 @@ class Deployment:
         #: The stack's existing secrets and configs, by kind and name.
         self._files: dict[tuple[str, str], SecretOrConfig] = {}
 
-    def check(self, wanted: Stack, files: list[StackFile], gone: list[Service]) -> Steps:
+    def check(self, wanted: Stack, files: list[StackFile], gone: list[Service]) -> DeploymentSteps:
         """The steps to ``wanted``, without the services ``gone``. Changes nothing, and raises CliError for a part
         that the cluster would refuse."""
         self._check_external(wanted.external_networks, wanted.external_files)
@@ -102,9 +102,11 @@ class Deployment:
         networks = self._missing_networks(wanted.networks)
         checked_networks, checked_services = self._before_takeover(networks, wanted.services)
         self._ask_leader(gone, checked_networks, missing, checked_services)
-        return Steps([file for file in files if file.key in self._files], missing, gone, networks, wanted.services)
+        return DeploymentSteps(
+            [file for file in files if file.key in self._files], missing, gone, networks, wanted.services
+        )
 
-    def apply(self, steps: Steps, request_of: RequestOf) -> list[str]:
+    def apply(self, steps: DeploymentSteps, request_of: RequestOf) -> list[str]:
         """Carries out the steps; returns the ids of their services."""
         if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
             self._await_takeover(steps)
@@ -129,7 +131,7 @@ class Deployment:
             return networks, services
         return list(map(takeover.network_before, networks)), list(map(takeover.service_before, services))
 
-    def _await_takeover(self, steps: Steps) -> None:
+    def _await_takeover(self, steps: DeploymentSteps) -> None:
         """The hosts take a moment to report that the ports and subnets are free."""
         until_s = time.monotonic() + _REPORT_S
         while True:

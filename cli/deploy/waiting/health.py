@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status
@@ -66,7 +66,7 @@ class Phase(enum.Enum):
     FAILED = enum.auto()
 
 
-class Status(NamedTuple):
+class ServiceProgress(NamedTuple):
     """A service's phase, and a line about it. ``task`` is the one whose log may explain a failure."""
 
     phase: Phase
@@ -77,12 +77,12 @@ class Status(NamedTuple):
 class ProjectHealth:
     """Follows the services ``names``. What had gone wrong ``before`` they were deployed does not count."""
 
-    def __init__(self, names: Iterable[str], before: Snapshot, now: datetime) -> None:
+    def __init__(self, names: Iterable[str], before: ProjectSnapshot, now: datetime) -> None:
         self._services = {name: _ServiceHealth(name, before, now) for name in names}
         self._moved_at = now
-        self.statuses: dict[str, Status] = {}
+        self.statuses: dict[str, ServiceProgress] = {}
 
-    def observe(self, snapshot: Snapshot, now: datetime) -> None:
+    def observe(self, snapshot: ProjectSnapshot, now: datetime) -> None:
         """Updates ``statuses``."""
         starting = {name for name, status in self.statuses.items() if status.phase is Phase.STARTING}
         self.statuses = {
@@ -107,7 +107,7 @@ class ProjectHealth:
         return bool(self.in_phase(Phase.BLOCKED)) and (now - self._moved_at).total_seconds() >= BLOCKED_TIMEOUT_S
 
 
-def halted(service: Service, snapshot: Snapshot) -> str:
+def halted(service: Service, snapshot: ProjectSnapshot) -> str:
     """Why the swarm has stopped trying to run the service as it is specified; empty if it has not."""
     state = _update_of(service).get("State", "")
     if state in _PAUSED:
@@ -116,13 +116,13 @@ def halted(service: Service, snapshot: Snapshot) -> str:
     return f"{_name(task, snapshot)} has failed" if task else ""
 
 
-def is_complete_job(service: Service, snapshot: Snapshot) -> bool:
+def is_complete_job(service: Service, snapshot: ProjectSnapshot) -> bool:
     """Whether the service is a job whose present run has completed."""
     completed = _completed_slots(service, snapshot)
     return is_job(mode_of(service["Spec"])) and len(completed) >= _wanted_count(service, snapshot, completed)
 
 
-def wanted_count(service: Service, snapshot: Snapshot) -> int:
+def wanted_count(service: Service, snapshot: ProjectSnapshot) -> int:
     """How many of the service's tasks must run or complete."""
     return _wanted_count(service, snapshot, _completed_slots(service, snapshot))
 
@@ -133,7 +133,7 @@ def has_health_check(task: Task) -> bool:
 
 
 class _ServiceHealth:
-    def __init__(self, name: str, before: Snapshot, now: datetime) -> None:
+    def __init__(self, name: str, before: ProjectSnapshot, now: datetime) -> None:
         self._name = name
         service = before.services.get(name)
         tasks = before.tasks_of(service) if service else []
@@ -151,15 +151,17 @@ class _ServiceHealth:
         self._is_hopeless = False
         self._has_update_failed = False
 
-    def observe(self, snapshot: Snapshot, now: datetime, *, others_start: bool) -> Status:
+    def observe(self, snapshot: ProjectSnapshot, now: datetime, *, others_start: bool) -> ServiceProgress:
         service = snapshot.services.get(self._name)
         if service is None:
-            return Status(Phase.FAILED, "it was removed")
+            return ServiceProgress(Phase.FAILED, "it was removed")
         if is_stopped(service):
-            return Status(Phase.FAILED, "it was stopped")
+            return ServiceProgress(Phase.FAILED, "it was stopped")
         if is_scheduled(service):
             # A rollback holds a job back in the same way, though it has no schedule.
-            return Status(Phase.UP, schedule_status(service) if has_schedule(service["Spec"]) else "not run")
+            return ServiceProgress(
+                Phase.UP, schedule_status(service) if has_schedule(service["Spec"]) else "not run"
+            )
         if others_start:
             self._excused_at = now
         for task in snapshot.tasks_of(service):
@@ -183,7 +185,7 @@ class _ServiceHealth:
             or ("unhealthy" in _error(task) and self._excused_at < now)
         )
 
-    def _failure(self, service: Service, snapshot: Snapshot) -> Status | None:
+    def _failure(self, service: Service, snapshot: ProjectSnapshot) -> ServiceProgress | None:
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
         cause = f"{_name(task, snapshot)}: {_error(task)}" if task else update.get("Message", "")
@@ -191,14 +193,16 @@ class _ServiceHealth:
             if task is None and not self._has_update_failed:
                 # Tasks are read before services, so the one that failed may be only in the next snapshot.
                 self._has_update_failed = True
-                return Status(Phase.RESTARTING, "its update has failed")
-            return Status(Phase.FAILED, f"{_PAUSED.get(state, 'its update was rolled back')}: {cause}", task)
+                return ServiceProgress(Phase.RESTARTING, "its update has failed")
+            return ServiceProgress(
+                Phase.FAILED, f"{_PAUSED.get(state, 'its update was rolled back')}: {cause}", task
+            )
         if last := _given_up(service, snapshot.current_tasks(service)):
             text = f"{_name(last, snapshot)}: {_error(last)}; {NOT_RESTARTED}{reason_to_stay_ended(last)}"
-            return Status(Phase.FAILED, text, last)
-        return Status(Phase.FAILED, cause, task) if self._is_hopeless else None
+            return ServiceProgress(Phase.FAILED, text, last)
+        return ServiceProgress(Phase.FAILED, cause, task) if self._is_hopeless else None
 
-    def _progress(self, service: Service, snapshot: Snapshot, now: datetime) -> Status:
+    def _progress(self, service: Service, snapshot: ProjectSnapshot, now: datetime) -> ServiceProgress:
         current, job = snapshot.current_tasks(service), is_job(mode_of(service["Spec"]))
         live = [task for task in current if is_live(task) and not snapshot.is_lost(task)]
         completed = _completed_slots(service, snapshot)
@@ -220,27 +224,29 @@ class _ServiceHealth:
         if len(serving) <= wanted <= done and not old:
             stable_s = STABLE_AFTER_FAILURE_S if self._last_failed else STABLE_S
             if is_updating or any(age_s < stable_s for age_s in ages_s):
-                return Status(moving, f"{count}, verifying")
-            return Status(Phase.UP, count)
+                return ServiceProgress(moving, f"{count}, verifying")
+            return ServiceProgress(Phase.UP, count)
         waiting = [task for task in live if task not in serving]
         if any(_moves(task, job) for task in waiting):
             if self._last_failed:
-                return Status(moving, f"{count}, restarting after: {_error(self._last_failed)}", self._last_failed)
+                return ServiceProgress(
+                    moving, f"{count}, restarting after: {_error(self._last_failed)}", self._last_failed
+                )
             task = next(task for task in waiting if _moves(task, job))
-            return Status(moving, f"{count}, {_activity(task)}", task)
+            return ServiceProgress(moving, f"{count}, {_activity(task)}", task)
         # The message of an update that is held says what it waits for.
         held = update.get("Message", "").partition(": ")[2] if update.get("State") == "updating" else ""
         if is_updating and not held and not waiting:
-            return Status(moving, f"{count}, updating")
+            return ServiceProgress(moving, f"{count}, updating")
         reasons = filter(None, (held, *map(_obstacle, waiting)))
-        return Status(Phase.BLOCKED, f"{count}, {next(reasons, 'waiting')}")
+        return ServiceProgress(Phase.BLOCKED, f"{count}, {next(reasons, 'waiting')}")
 
 
-def _completed_slots(service: Service, snapshot: Snapshot) -> set[str]:
+def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:
     return {slot_of(task) for task in snapshot.current_tasks(service) if _has_completed(task, service)}
 
 
-def _wanted_count(service: Service, snapshot: Snapshot, completed: set[str]) -> int:
+def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[str]) -> int:
     """How many tasks must run or complete. Only its tasks show on which nodes a global service belongs."""
     spec = service["Spec"]
     if mode_of(spec) == "replicated":
@@ -271,7 +277,7 @@ def _has_completed(task: Task, service: Service) -> bool:
     return may_end and is_complete(task) and not is_being_removed(task)
 
 
-def _is_stopping(task: Task, snapshot: Snapshot) -> bool:
+def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
     return not is_wanted(task) and is_running(task) and not snapshot.is_lost(task)
 
 
@@ -300,7 +306,7 @@ def _error(task: Task) -> str:
     return one_line(task["Status"].get("Err") or state_of(task)).removeprefix("task: ")
 
 
-def _name(task: Task, snapshot: Snapshot) -> str:
+def _name(task: Task, snapshot: ProjectSnapshot) -> str:
     name, host = name_of(task), snapshot.hostname(task)
     return f"task {name} on {host}" if host else f"task {name}"
 

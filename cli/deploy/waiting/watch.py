@@ -13,7 +13,7 @@ from urllib.parse import quote
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.deploy.dependencies import dependencies_of, with_dependencies
-from pyswarm.cli.deploy.snapshot import Snapshot, poll_snapshot, snapshot_of, take_snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import fail_with, note
@@ -40,11 +40,11 @@ def wait_until_up(
     client: Client,
     stack: str,
     names: list[str],
-    before: Snapshot,
+    before: ProjectSnapshot,
     *,
     is_changed: bool,
     timeout_s: int | None = None,
-) -> Snapshot:
+) -> ProjectSnapshot:
     """Returns the stack's state once the services ``names`` are up, after a deployment to ``before``.
     Raises CliError after it has printed why one is not, and Detached for Ctrl-C."""
     display = Display(quiet=False)
@@ -52,7 +52,7 @@ def wait_until_up(
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
     health, began_s = ProjectHealth(names, before, datetime.now(UTC)), time.monotonic()
 
-    def poll() -> Snapshot:
+    def poll() -> ProjectSnapshot:
         asked_s = time.monotonic()
         found = asked_again(lambda: take_snapshot(client, stack), lambda text: display.set("manager", text))
         if (waited_s := time.monotonic() - asked_s) >= _OUTAGE_S:
@@ -91,7 +91,7 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
     display = Display(quiet=False)
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
 
-    def poll() -> Snapshot:
+    def poll() -> ProjectSnapshot:
         return asked_again(lambda: snapshot_of(client, {}), lambda text: display.set("manager", text))
 
     try:
@@ -115,12 +115,12 @@ def wait_until_settled(client: Client, names: list[str]) -> list[str]:
 def wait_for(
     client: Client,
     stack: str,
-    before: Snapshot,
+    before: ProjectSnapshot,
     names: list[str],
-    is_there: Callable[[Service, Snapshot], bool],
+    is_there: Callable[[Service, ProjectSnapshot], bool],
     *,
     quiet: bool = False,
-) -> Snapshot:
+) -> ProjectSnapshot:
     """Returns the stack's state once ``is_there`` was true for each of the services ``names``. Gives up when
     ``up`` would, and prints only to standard error. What had gone wrong ``before`` does not count."""
     health = ProjectHealth(with_dependencies(names, before.services), before, datetime.now(UTC))
@@ -143,7 +143,7 @@ def wait_for(
         time.sleep(_SHORT_POLL_S if time.monotonic() < quiet_until_s else _POLL_S)
 
 
-def _causes(late: list[str], snapshot: Snapshot) -> list[str]:
+def _causes(late: list[str], snapshot: ProjectSnapshot) -> list[str]:
     """Those of the services that do not just wait for another one of them."""
     return [name for name in late if dependencies_of(snapshot.services[name]).keys().isdisjoint(late)]
 

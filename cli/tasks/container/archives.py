@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.http import Reply
+from pyswarm.cli.api.http import HttpReply
 from pyswarm.cli.shared.compression import CannotDecompress, Decompressed
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.tasks.running import RunningTask
@@ -117,7 +117,7 @@ def renamed(name: str, target: Target) -> str:
 # --- out of a container ---
 
 
-def archive(client: Client, task: RunningTask, path: str) -> Reply:
+def archive(client: Client, task: RunningTask, path: str) -> HttpReply:
     """The archive of a file or folder in a container."""
     return client.stream(f"/containers/{quote(task.container)}/archive", {"path": path})
 
@@ -125,7 +125,7 @@ def archive(client: Client, task: RunningTask, path: str) -> Reply:
 class _Reader:
     """Lets ``tarfile`` read an archive as it comes."""
 
-    def __init__(self, client: Client, reply: Reply) -> None:
+    def __init__(self, client: Client, reply: HttpReply) -> None:
         self._client = client
         self._reply = reply
 
@@ -138,7 +138,7 @@ class _Reader:
         return b"".join(pieces)
 
 
-def unpack(client: Client, reply: Reply, path: str, *, content_only: bool, keep_owner: bool) -> None:
+def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, keep_owner: bool) -> None:
     """Writes the files of an archive to ``path`` on this host."""
     reader: Any = _Reader(client, reply)
     try:

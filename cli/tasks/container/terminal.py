@@ -13,8 +13,8 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.host import Host
-from pyswarm.cli.api.http import Reply, Stream
+from pyswarm.cli.api.host import DaemonHost
+from pyswarm.cli.api.http import HttpReply, SocketLike
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import write_bytes
 
@@ -66,7 +66,7 @@ def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) ->
 
 
 def relay(
-    client: Client, connection: tuple[Reply, Stream], resize_path: str, *, with_input: bool, with_tty: bool
+    client: Client, connection: tuple[HttpReply, SocketLike], resize_path: str, *, with_input: bool, with_tty: bool
 ) -> None:
     """Copies input and output over a hijacked connection, until the output ends."""
     reply, sock = connection
@@ -84,7 +84,7 @@ def relay(
             write_bytes(sys.stderr if stream == _STDERR else sys.stdout, text)
 
 
-def _send_input(sock: Stream) -> None:
+def _send_input(sock: SocketLike) -> None:
     with suppress(OSError):  # the process has ended, which the output shows as well
         while data := os.read(0, _PIECE_BYTES):
             sock.sendall(data)
@@ -107,7 +107,7 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
 
 
 @contextmanager
-def _signals_passed_on(host: Host, exec_id: str) -> Iterator[None]:
+def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
     """Passes signals on. If the process does not end at the third Ctrl-C, this command does."""
     interrupts = 0
 
@@ -128,7 +128,7 @@ def _signals_passed_on(host: Host, exec_id: str) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def send_signal(host: Host, exec_id: str, name: str) -> None:
+def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
     """Sends a signal to the process. Tries again for a while, as it may not have started yet, or a manager may be
     away. If an answer is lost, the process may get the signal twice."""
     for pause_s in (*_SIGNAL_PAUSES_S, None):
@@ -146,7 +146,7 @@ def send_signal(host: Host, exec_id: str, name: str) -> None:
         time.sleep(pause_s)
 
 
-def _follow_size(host: Host, resize_path: str) -> None:
+def _follow_size(host: DaemonHost, resize_path: str) -> None:
     """Gives the container's terminal the size of ours, now and whenever it changes."""
     changed = threading.Event()
     changed.set()

@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from pyswarm.common.docker.name_templates import MAX_NAME_STEPS
 from pyswarm.common.docker.templates import TemplateValues, has_template, try_expand
-from pyswarm.common.gotemplate import Budget
+from pyswarm.common.gotemplate import StepBudget
 from pyswarm.common.ids import ID_LENGTH
 from pyswarm.common.types import ServiceSpec
 
@@ -51,11 +51,11 @@ def patterns_of(texts: tuple[str, ...], spec: ServiceSpec) -> tuple[Pattern, ...
 
 @lru_cache(maxsize=1024)
 def _patterns(texts: tuple[str, ...], values: TemplateValues) -> tuple[Pattern, ...]:
-    budget = Budget(_MAX_STEPS)
+    budget = StepBudget(_MAX_STEPS)
     return tuple(_pattern(text, values, budget) for text in texts)
 
 
-def _pattern(text: str, values: TemplateValues, budget: Budget) -> Pattern:
+def _pattern(text: str, values: TemplateValues, budget: StepBudget) -> Pattern:
     if (whole := _fixed(text, values, budget)) is not None:
         return Pattern(whole)
     for start in reversed([action.start() for action in islice(_ACTION.finditer(text), _MAX_ACTIONS)]):
@@ -67,7 +67,7 @@ def _pattern(text: str, values: TemplateValues, budget: Budget) -> Pattern:
 
 def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
     """Whether the service's labels may change what one of the texts expands to. Beyond the budget, they may."""
-    values, budget = _values(spec), Budget(_MAX_STEPS)
+    values, budget = _values(spec), StepBudget(_MAX_STEPS)
     for text in filter(has_template, texts):
         # The word also finds a branch that only some tasks take.
         found = None if "Labels" in text else try_expand(text, values, budget)
@@ -76,7 +76,7 @@ def reads_labels(texts: Iterable[str], spec: ServiceSpec) -> bool:
     return False
 
 
-def _fixed(text: str, values: TemplateValues, budget: Budget) -> str | None:
+def _fixed(text: str, values: TemplateValues, budget: StepBudget) -> str | None:
     """What the text expands to, if that is the same for all tasks."""
     found = try_expand(text, values, budget)
     return found.text if found is not None and found.read <= _KNOWN else None

@@ -17,7 +17,7 @@ from pyswarm.manager.consensus.raft.membership import MembershipChanges
 from pyswarm.manager.consensus.raft.messages import Append, Message, decode, encode
 from pyswarm.manager.consensus.raft.snapshots import SnapshotStore
 from pyswarm.manager.consensus.raft.stock import LEADER
-from pyswarm.manager.consensus.raft.storage import Storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage
 from pyswarm.manager.consensus.raft.types import Member, PeerSender, RaftConfig, StorageFullError
 from pyswarm.manager.consensus.raft.waiters import Barrier, HandOver, MemberChange, Proposal, Waiter
 
@@ -41,7 +41,7 @@ class RaftCore:
     def __init__(
         self,
         config: RaftConfig,
-        storage: Storage,
+        storage: RaftStorage,
         sender: PeerSender,
         emit: Callable[[list[fx.Effect]], None],
         monotonic: Callable[[], float],
@@ -73,7 +73,7 @@ class RaftCore:
         self.steps = 0
         #: How long the last ``finish`` took to make entries durable, if there were any.
         self.sync_s: float | None = None
-        self.status = fx.Status()
+        self.status = fx.RaftStatus()
         self._publish_status()
 
     # -- from other threads: only atomic operations on deques ----------------------------------------------
@@ -369,7 +369,7 @@ class RaftCore:
                 leader = old.leader
             else:
                 leader = Member(leader_id, addr)
-        status = fx.Status(
+        status = fx.RaftStatus(
             engine.term,
             engine.state == LEADER,
             leader,

@@ -58,7 +58,7 @@ class Fail(msgspec.Struct):
 Effect = CommittedEntries | Restore | LeadershipGained | LeadershipLost | ReadIndex | Resolve | Fail
 
 
-class Status(msgspec.Struct, frozen=True):
+class RaftStatus(msgspec.Struct, frozen=True):
     """Raft's state, for anybody to read at any time. The object stays the same for as long as nothing changes."""
 
     term: int = 0

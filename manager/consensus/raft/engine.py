@@ -30,9 +30,9 @@ from pyswarm.manager.consensus.raft.messages import (
     Vote,
     VoteReply,
 )
-from pyswarm.manager.consensus.raft.replication import Replicator
+from pyswarm.manager.consensus.raft.replication import LogReplicator
 from pyswarm.manager.consensus.raft.stock import FOLLOWER, LEADER, StockEngine
-from pyswarm.manager.consensus.raft.storage import Storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage
 from pyswarm.manager.consensus.raft.types import Member, RaftConfig
 
 
@@ -42,7 +42,7 @@ class RaftEngine(StockEngine):
     def __init__(
         self,
         config: RaftConfig,
-        storage: Storage,
+        storage: RaftStorage,
         send: Callable[[str, Message], None],
         monotonic: Callable[[], float],
     ) -> None:
@@ -59,7 +59,7 @@ class RaftEngine(StockEngine):
         self._election = Election(self, storage.standing, send)
         self._last_seen = LastSeenExchange(self, storage, send)
         super().__init__(config, storage.journal, self._from_stock, monotonic)
-        self._replicator = Replicator(
+        self._replicator = LogReplicator(
             config, storage.journal, storage.snapshots, self.next_index, self.match_index, self.answered_at, send
         )
         self.adopt_membership()

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from pyswarm.manager.consensus.raft.messages import Append, LastSeenReply, LastSeenRequest, Marks, Message, Vote
 from pyswarm.manager.consensus.raft.stock import LEADER, StockEngine
-from pyswarm.manager.consensus.raft.storage import Storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage
 
 _TELL_EVERY_S = 1.0
 
@@ -15,7 +15,7 @@ _TELL_EVERY_S = 1.0
 class LastSeenExchange:
     """Keeps one engine's witness and standing up to date."""
 
-    def __init__(self, engine: StockEngine, storage: Storage, send: Callable[[str, Message], None]) -> None:
+    def __init__(self, engine: StockEngine, storage: RaftStorage, send: Callable[[str, Message], None]) -> None:
         self._engine = engine
         self._witness = storage.witness
         self._standing = storage.standing

@@ -2,7 +2,7 @@
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from pyswarm.manager.consensus.raft.effects import Status
+from pyswarm.manager.consensus.raft.effects import RaftStatus
 
 _FSYNC_BUCKETS = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 
@@ -32,9 +32,9 @@ class RaftMetrics:
         self.elections = Counter("pyswarm_raft_elections_total", "Elections started here", registry=collectors)
         self.journal_bytes = Counter("pyswarm_raft_journal_bytes_total", "Written to the log", registry=collectors)
         self._elections_seen = 0
-        self._shown: Status | None = None
+        self._shown: RaftStatus | None = None
 
-    def update(self, status: Status) -> None:
+    def update(self, status: RaftStatus) -> None:
         """Shows a status, unless it is shown already: an idle manager has the same for hours."""
         if status is self._shown:
             return

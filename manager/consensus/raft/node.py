@@ -21,7 +21,7 @@ from pyswarm.manager.consensus.raft.generation import RaftGeneration
 from pyswarm.manager.consensus.raft.journal import GENESIS_INDEX, GENESIS_TERM
 from pyswarm.manager.consensus.raft.keys import Keyring
 from pyswarm.manager.consensus.raft.metrics import RaftMetrics
-from pyswarm.manager.consensus.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage, open_storage
 from pyswarm.manager.consensus.raft.types import (
     LogPace,
     Member,
@@ -79,7 +79,7 @@ class RaftNode:
         self._driver = driver or LoopDriver()
         self._stopping = False
         self._calls = LoopCalls()
-        self._storage: Storage | None = None
+        self._storage: RaftStorage | None = None
         self._core: RaftCore | None = None
         self._applier: Applier | None = None
         #: The core's count of steps at the last two calls of ``_watch_disk``.
@@ -393,8 +393,8 @@ class RaftNode:
     # -- what anybody may read -------------------------------------------------------------------------------
 
     @property
-    def _status(self) -> fx.Status:
-        return self._core.status if self._core is not None else fx.Status()
+    def _status(self) -> fx.RaftStatus:
+        return self._core.status if self._core is not None else fx.RaftStatus()
 
     @property
     def node_id(self) -> str:

@@ -38,7 +38,7 @@ class Transfer:
         self.reader.close()
 
 
-class Progress:
+class FollowerProgress:
     """What the leader knows of one member."""
 
     def __init__(self, since: int) -> None:
@@ -63,7 +63,7 @@ class Progress:
         self.inflight_bytes = 0
 
 
-class Replicator:
+class LogReplicator:
     """Sends the log to all members.
 
     ``next_index``, ``match_index`` and ``answered_at`` are the engine's own tables, by its node objects.
@@ -83,7 +83,7 @@ class Replicator:
         self._journal = journal
         self._snapshots = snapshots
         self._send = send
-        self._progress: dict[str, Progress] = {}
+        self._progress: dict[str, FollowerProgress] = {}
         self.next_index = next_index
         self.match_index = match_index
         self._answered_at = answered_at
@@ -122,10 +122,10 @@ class Replicator:
         """Returns the index of the oldest snapshot on its way, if any: the entries after it are needed."""
         return min((p.transfer.reader.snapshot.index for p in self._progress.values() if p.transfer), default=None)
 
-    def _progress_of(self, node_id: str) -> Progress:
+    def _progress_of(self, node_id: str) -> FollowerProgress:
         progress = self._progress.get(node_id)
         if progress is None:
-            progress = self._progress[node_id] = Progress(self.seq)
+            progress = self._progress[node_id] = FollowerProgress(self.seq)
         return progress
 
     def feed(self, node: Any, term: int, commit: int, now: float, beat: bool) -> None:
@@ -158,7 +158,7 @@ class Replicator:
             else:
                 self._append(node.id, progress, term, commit, GENESIS_INDEX, GENESIS_TERM, [])
 
-    def _needs_answer(self, node: Any, progress: Progress, now: float) -> bool:
+    def _needs_answer(self, node: Any, progress: FollowerProgress, now: float) -> bool:
         """Whether the leader needs an answer of this member, which has the whole log."""
         return (
             self.match_index[node] < self._journal.last_index
@@ -166,7 +166,7 @@ class Replicator:
             or now - self._answered_at[node] > self._config.quorum_timeout_s * _UNHEARD
         )
 
-    def _has_room(self, progress: Progress) -> bool:
+    def _has_room(self, progress: FollowerProgress) -> bool:
         if progress.probing:
             return not progress.inflight
         return progress.inflight_bytes < self._config.append_window_bytes
@@ -174,7 +174,7 @@ class Replicator:
     def _append(
         self,
         node_id: str,
-        progress: Progress,
+        progress: FollowerProgress,
         term: int,
         commit: int,
         prev: int,
@@ -205,7 +205,7 @@ class Replicator:
             progress.probing = False
         return self.next_index[node] <= self._journal.last_index
 
-    def _rejected(self, node: Any, progress: Progress, ack: AppendAck) -> bool:
+    def _rejected(self, node: Any, progress: FollowerProgress, ack: AppendAck) -> bool:
         if progress.transfer is not None or ack.seq < progress.ignore_before:
             return False
         match = self.match_index[node]
@@ -223,7 +223,7 @@ class Replicator:
 
     # -- snapshots ---------------------------------------------------------------------------------------
 
-    def _start_transfer(self, node_id: str, progress: Progress, term: int, now: float) -> None:
+    def _start_transfer(self, node_id: str, progress: FollowerProgress, term: int, now: float) -> None:
         reader = self._snapshots.open_current()
         if reader is None:
             return

@@ -22,7 +22,7 @@ from pyswarm.manager.consensus.raft.witness import REFUSAL, VotingEligibility, W
 log = get_logger("raft")
 
 
-class Storage:
+class RaftStorage:
     """The opened data folder. ``restored`` is the snapshot the state machine starts from, if there is one."""
 
     def __init__(
@@ -64,7 +64,7 @@ def open_storage(
     disk: Disk,
     on_sync: Callable[[int], None] = lambda _size: None,
     keys: Keyring | None = None,
-) -> Storage:
+) -> RaftStorage:
     """Opens the data folder, or sets it up when ``initial_members`` are given and there is none yet.
 
     Raises RaftStorageError, SwarmLocked, and StorageFullError.
@@ -95,7 +95,7 @@ def _open(
     lock: DirectoryLock,
     keys: Keyring,
     on_sync: Callable[[int], None],
-) -> Storage:
+) -> RaftStorage:
     hard_state = HardState(folder, disk)
     journal = RaftJournal(folder, hard_state, disk, keys, segment_bytes=config.segment_bytes, on_sync=on_sync)
     snapshots = SnapshotStore(folder, disk, keys)
@@ -112,7 +112,7 @@ def _open(
         meta = Meta(config.node_id, config.cluster_id, initial_members, folder_id, config.generation)
         save_meta(folder, meta, disk)
         standing = VotingEligibility(folder, meta.folder_id, disk, fresh=True)
-        return Storage(lock, keys, journal, snapshots, witness, standing, None, meta.generation)
+        return RaftStorage(lock, keys, journal, snapshots, witness, standing, None, meta.generation)
     if meta.node_id != config.node_id:
         raise RaftStorageError(f"{folder} belongs to node {meta.node_id}, not to {config.node_id}")
     if config.cluster_id and meta.cluster_id and meta.cluster_id != config.cluster_id:
@@ -130,7 +130,7 @@ def _open(
         keys.forget_old()
     witness.load()
     standing = VotingEligibility(folder, meta.folder_id, disk, fresh=False)
-    return Storage(lock, keys, journal, snapshots, witness, standing, restored, meta.generation)
+    return RaftStorage(lock, keys, journal, snapshots, witness, standing, restored, meta.generation)
 
 
 def _clear_unfinished(folder: Path, disk: Disk) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from pyswarm.common.domains.labels import PROXY_PORTS
 from pyswarm.common.types import Domain, PortConfig, Service
-from pyswarm.manager.consensus.state.entry import Outcome
+from pyswarm.manager.consensus.state.entry import TransactionOutcome
 from pyswarm.manager.consensus.state.view import View
 
 
@@ -45,18 +45,18 @@ def port_conflicts(view: View, service: Service, mode: str) -> Iterator[tuple[Po
             yield from ((port, other, service) for port in proxy_ports(other, mode))
 
 
-def domain_clash(view: View, service: Service) -> Outcome | None:
+def domain_clash(view: View, service: Service) -> TransactionOutcome | None:
     """Says why a service cannot be stored with its domains; None when it can.
 
     At the same moment another service got the domain or a port of the proxy, or the secret was removed.
     """
     for secret_id in (service.endpoint.domain_certificate, service.endpoint.domain_options.auth):
         if secret_id and secret_id not in view.secrets:
-            return Outcome("conflict", message=f"secret {secret_id} is gone")
+            return TransactionOutcome("conflict", message=f"secret {secret_id} is gone")
     for domain, other in taken_domains(view, service):
-        return Outcome("conflict", message=f"domain {domain} is taken by service {other.id}")
+        return TransactionOutcome("conflict", message=f"domain {domain} is taken by service {other.id}")
     for port, publisher, _ in port_conflicts(view, service, "ingress"):
-        return Outcome(
+        return TransactionOutcome(
             "conflict", message=f"the proxy's port {port.published_port} is published by service {publisher.id}"
         )
     return None

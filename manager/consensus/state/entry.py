@@ -96,7 +96,7 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     body: msgspec.Raw
 
 
-class Outcome(msgspec.Struct, frozen=True, array_like=True):
+class TransactionOutcome(msgspec.Struct, frozen=True, array_like=True):
     """What became of a transaction: ``ok`` (index), ``error`` (code, message) or ``conflict`` (message)."""
 
     status: str
@@ -111,7 +111,7 @@ class SnapshotBody(msgspec.Struct, frozen=True, array_like=True):
 
     index: int
     objects: dict[str, list[msgspec.Raw]]
-    recent: list[tuple[str, Outcome]]
+    recent: list[tuple[str, TransactionOutcome]]
     notes: list[msgspec.Raw] = []
 
 
@@ -119,7 +119,7 @@ _encoder = msgspec.msgpack.Encoder()
 _decoders = {kind: msgspec.msgpack.Decoder(cls) for kind, cls in KINDS.items()}
 _envelope = msgspec.msgpack.Decoder(Envelope)
 _records = msgspec.msgpack.Decoder(tuple[TransactionRecord, ...])
-_outcomes = msgspec.msgpack.Decoder(tuple[Outcome, ...])
+_outcomes = msgspec.msgpack.Decoder(tuple[TransactionOutcome, ...])
 _snapshot = msgspec.msgpack.Decoder(SnapshotBody)
 
 
@@ -168,12 +168,12 @@ def schema_of(data: bytes) -> int:
     return data[1] if data[0] == _SHORT_HEADER else data[len(_array_header(2))]
 
 
-def encode_outcomes(outcomes: Sequence[Outcome]) -> bytes:
+def encode_outcomes(outcomes: Sequence[TransactionOutcome]) -> bytes:
     """Encodes the answer to an entry, one outcome for each transaction."""
     return _encoder.encode(outcomes)
 
 
-def decode_outcomes(data: bytes) -> tuple[Outcome, ...]:
+def decode_outcomes(data: bytes) -> tuple[TransactionOutcome, ...]:
     """Reverses ``encode_outcomes``."""
     return _outcomes.decode(data)
 
@@ -181,7 +181,7 @@ def decode_outcomes(data: bytes) -> tuple[Outcome, ...]:
 def snapshot_pieces(
     index: int,
     tables: Mapping[str, Mapping[str, Stored]],
-    recent: Sequence[tuple[str, Outcome]],
+    recent: Sequence[tuple[str, TransactionOutcome]],
     schema: int = 1,
     notes: Sequence[bytes] = (),
 ) -> Iterator[bytes]:

@@ -9,7 +9,7 @@ from pyswarm.common.docker.secrets_configs import key_of
 from pyswarm.common.types import Config, Network, Node, Secret, Service, Task, TaskState, Volume
 from pyswarm.common.types.network import network_of
 from pyswarm.manager.consensus.state.domains import certificate_problems, domain_clash
-from pyswarm.manager.consensus.state.entry import Outcome, Stored, kind_of
+from pyswarm.manager.consensus.state.entry import Stored, TransactionOutcome, kind_of
 from pyswarm.manager.consensus.state.mesh import mesh_index_clash, mesh_problems, port_clash
 from pyswarm.manager.consensus.state.naming import has_unique_name, name_of, taken_message
 from pyswarm.manager.consensus.state.references import (
@@ -24,7 +24,7 @@ from pyswarm.manager.consensus.state.tables import AddressKey, held_addresses, v
 from pyswarm.manager.consensus.state.view import LiveView, View
 
 
-def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
+def clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
     """Says why ``obj`` cannot be stored beside the others; None when it can.
 
     A taken name is the caller's error. If two proposers chose the same address, subnet, VNI, port or domain at
@@ -33,7 +33,7 @@ def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
     if has_unique_name(obj) and any(
         holder.id != obj.id for holder in view.tables[kind_of(obj)].named(name_of(obj))
     ):
-        return Outcome("error", code="already_exists", message=taken_message(obj))
+        return TransactionOutcome("error", code="already_exists", message=taken_message(obj))
     if isinstance(obj, Task):
         return _address_clash(view, obj.id, held_addresses(obj))
     if isinstance(obj, Service):
@@ -45,30 +45,32 @@ def clash_of(view: LiveView, obj: Stored) -> Outcome | None:
     elif isinstance(obj, Node):
         return mesh_index_clash(view, obj)
     elif isinstance(obj, Volume) and obj.node_id not in view.nodes and obj.removed_node is None:
-        return Outcome("conflict", message=f"node {obj.node_id} of volume {obj.spec.name} is gone")
+        return TransactionOutcome("conflict", message=f"node {obj.node_id} of volume {obj.spec.name} is gone")
     elif isinstance(obj, (Secret, Config)):
         return _version_clash(view, obj)
     return None
 
 
-def _version_clash(view: LiveView, file: Secret | Config) -> Outcome | None:
+def _version_clash(view: LiveView, file: Secret | Config) -> TransactionOutcome | None:
     """A later version needs its secret or config, and the first one is kept while a service has it."""
     if file.number > 1 and file_object(view, key_of(file)[0], file_of(file.id)) is None:
-        return Outcome("conflict", message=f"{kind_of(file)} {file_of(file.id)} is gone")
+        return TransactionOutcome("conflict", message=f"{kind_of(file)} {file_of(file.id)} is gone")
     if not file.number:
         return _in_use(file, users_of_version(view, file))
     return None
 
 
-def _in_use(file: Secret | Config, users: Iterable[Service]) -> Outcome | None:
+def _in_use(file: Secret | Config, users: Iterable[Service]) -> TransactionOutcome | None:
     for service in users:
-        return Outcome("conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}")
+        return TransactionOutcome(
+            "conflict", message=f"{kind_of(file)} {file.id} is in use by service {service.id}"
+        )
     return None
 
 
-def _service_clash(view: LiveView, service: Service) -> Outcome | None:
+def _service_clash(view: LiveView, service: Service) -> TransactionOutcome | None:
     for use in missing_files(view, service.spec):
-        return Outcome("conflict", message=f"{use.kind} {use.id} is gone")
+        return TransactionOutcome("conflict", message=f"{use.kind} {use.id} is gone")
     before = view.services.get(service.id)
     if before is not None and before.endpoint == service.endpoint:
         return None
@@ -76,7 +78,7 @@ def _service_clash(view: LiveView, service: Service) -> Outcome | None:
     return taken or domain_clash(view, service)
 
 
-def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
+def removal_clash_of(view: LiveView, obj: Stored) -> TransactionOutcome | None:
     """Says why ``obj`` cannot be removed; None when it can.
 
     A service that began to use it at the same moment wins, and volumes are removed or marked before their node.
@@ -85,34 +87,38 @@ def removal_clash_of(view: LiveView, obj: Stored) -> Outcome | None:
         if obj.number > 1:
             return _in_use(obj, users_of_version(view, obj))
         if any(version.number > 1 for version in file_versions(view, key_of(obj)[0], obj.id)):
-            return Outcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
+            return TransactionOutcome("conflict", message=f"{kind_of(obj)} {obj.id} has a newer version")
         return _in_use(obj, [*users_of(view, obj), *certificate_users(view, obj)])
     if isinstance(obj, Node):
         for volume in view.volumes.values():
             if volume.node_id == obj.id and volume.removed_node is None:
-                return Outcome("conflict", message=f"node {obj.id} has volume {volume.spec.name}")
+                return TransactionOutcome("conflict", message=f"node {obj.id} has volume {volume.spec.name}")
     return None
 
 
-def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey]) -> Outcome | None:
+def _address_clash(view: LiveView, object_id: str, wanted: Iterable[AddressKey]) -> TransactionOutcome | None:
     for network_id, addr in wanted:
         for holder in (view.tasks.by_address(network_id, addr), view.services.by_vip(network_id, addr)):
             if holder is not None and holder.id != object_id:
                 kind = "task" if isinstance(holder, Task) else "service"
-                return Outcome("conflict", message=f"address {addr} is held by {kind} {holder.id}")
+                return TransactionOutcome("conflict", message=f"address {addr} is held by {kind} {holder.id}")
     return None
 
 
-def _network_clash(view: View, network: Network) -> Outcome | None:
+def _network_clash(view: View, network: Network) -> TransactionOutcome | None:
     subnet = _subnet(network)
     for other in view.networks.values():
         if other.id == network.id:
             continue
         if network.vni and other.vni == network.vni:
-            return Outcome("conflict", message=f"VNI {network.vni} is taken by network {other.spec.name}")
+            return TransactionOutcome(
+                "conflict", message=f"VNI {network.vni} is taken by network {other.spec.name}"
+            )
         other_subnet = _subnet(other)
         if subnet is not None and other_subnet is not None and subnet.overlaps(other_subnet):
-            return Outcome("conflict", message=f"subnet {subnet} overlaps that of network {other.spec.name}")
+            return TransactionOutcome(
+                "conflict", message=f"subnet {subnet} overlaps that of network {other.spec.name}"
+            )
     return None
 
 

@@ -14,7 +14,7 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import Task, Version
 from pyswarm.manager.consensus.state import entry as fmt
-from pyswarm.manager.consensus.state.entry import ObjectChange, Outcome, TransactionRecord
+from pyswarm.manager.consensus.state.entry import ObjectChange, TransactionOutcome, TransactionRecord
 from pyswarm.manager.consensus.state.event import Event
 from pyswarm.manager.consensus.state.invariants import clash_of, problems_of, removal_clash_of
 from pyswarm.manager.consensus.state.notes import Notes
@@ -32,7 +32,7 @@ class CorruptStateError(PyswarmError):
 
 
 class _EntryRefused(Exception):
-    def __init__(self, outcome: Outcome) -> None:
+    def __init__(self, outcome: TransactionOutcome) -> None:
         self.outcome = outcome
 
 
@@ -45,7 +45,7 @@ class Machine:
         self.read = 1
         #: Who changed what, encoded by ``manager.access.audit``; the oldest first.
         self.notes = Notes()
-        self._recent: OrderedDict[str, Outcome] = OrderedDict()
+        self._recent: OrderedDict[str, TransactionOutcome] = OrderedDict()
         self._shared = SharedParts()
 
     def apply(self, index: int, command: bytes) -> tuple[bytes, tuple[Event, ...]]:
@@ -62,7 +62,9 @@ class Machine:
         outcomes = [self._apply_record(version, record, events) for record in records]
         return fmt.encode_outcomes(outcomes), tuple(events)
 
-    def _apply_record(self, version: Version, record: TransactionRecord, events: list[Event]) -> Outcome:
+    def _apply_record(
+        self, version: Version, record: TransactionRecord, events: list[Event]
+    ) -> TransactionOutcome:
         index = version.index
         known = self._recent.get(record.request_id)
         if known is not None:
@@ -80,7 +82,7 @@ class Machine:
         else:
             events.extend(done)
             self.notes.extend(map(bytes, record.notes))
-            outcome = Outcome("ok", index)
+            outcome = TransactionOutcome("ok", index)
         self._recent[record.request_id] = outcome
         if len(self._recent) > DEDUPE_WINDOW:
             self._recent.popitem(last=False)
@@ -93,7 +95,9 @@ class Machine:
         if (0 if old is None else old.version.index) != change.replaces or (
             old is not None and change.op == "create"
         ):
-            raise _EntryRefused(Outcome("conflict", index, message=f"{change.kind} {change.id} changed meanwhile"))
+            raise _EntryRefused(
+                TransactionOutcome("conflict", index, message=f"{change.kind} {change.id} changed meanwhile")
+            )
         if change.op == "delete":
             refusal = None if old is None else removal_clash_of(self.view, old)
             if refusal is not None:
@@ -175,5 +179,5 @@ def _yielding(pieces: Iterable[bytes]) -> Iterator[bytes]:
         time.sleep(0)
 
 
-def _internal(message: str) -> Outcome:
-    return Outcome("error", code="internal", message=message)
+def _internal(message: str) -> TransactionOutcome:
+    return TransactionOutcome("error", code="internal", message=message)

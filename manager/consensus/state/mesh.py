@@ -3,18 +3,18 @@
 from collections.abc import Iterator
 
 from pyswarm.common.types import Node, Service
-from pyswarm.manager.consensus.state.entry import Outcome
+from pyswarm.manager.consensus.state.entry import TransactionOutcome
 from pyswarm.manager.consensus.state.view import View
 
 
-def port_clash(view: View, service: Service) -> Outcome | None:
+def port_clash(view: View, service: Service) -> TransactionOutcome | None:
     """Says why a service cannot be published as it is to be; None when it can.
 
     Two services were given one port at the same moment, or the service's network went away.
     """
     network_id = service.endpoint.mesh_network_id
     if network_id and network_id not in view.networks:
-        return Outcome("conflict", message=f"network {network_id} is gone")
+        return TransactionOutcome("conflict", message=f"network {network_id} is gone")
     ports = {(p.protocol, p.published_port): p.publish_mode for p in service.endpoint.ports if p.published_port}
     if not ports:
         return None
@@ -25,21 +25,23 @@ def port_clash(view: View, service: Service) -> Outcome | None:
             mode = ports.get((held.protocol, held.published_port))
             # In host mode tasks of several services may have one port, each on a host of its own.
             if mode is not None and "ingress" in (mode, held.publish_mode):
-                return Outcome(
+                return TransactionOutcome(
                     "conflict",
                     message=f"port {held.published_port}/{held.protocol} is taken by service {other.spec.name}",
                 )
     return None
 
 
-def mesh_index_clash(view: View, node: Node) -> Outcome | None:
+def mesh_index_clash(view: View, node: Node) -> TransactionOutcome | None:
     """Says why a node cannot have its number in the mesh: another node has it. None when it can."""
     before = view.nodes.get(node.id)
     if not node.mesh_index or (before is not None and before.mesh_index == node.mesh_index):
         return None
     for other in view.nodes.values():
         if other.id != node.id and other.mesh_index == node.mesh_index:
-            return Outcome("conflict", message=f"mesh index {node.mesh_index} is that of node {other.id}")
+            return TransactionOutcome(
+                "conflict", message=f"mesh index {node.mesh_index} is that of node {other.id}"
+            )
     return None
 
 

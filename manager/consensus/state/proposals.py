@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pyswarm.common.errors import OutcomeUnknown, PyswarmError, Unavailable
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
-from pyswarm.manager.consensus.state.entry import Outcome, decode_outcomes, encode_entry
+from pyswarm.manager.consensus.state.entry import TransactionOutcome, decode_outcomes, encode_entry
 
 #: An entry takes no more transactions above this size. One larger record still travels alone.
 MAX_ENTRY_BYTES = 256_000
@@ -19,7 +19,7 @@ Propose = Callable[[bytes], Awaitable[bytes]]
 class _QueuedRecord(NamedTuple):
     record: bytes
     schema: int
-    future: asyncio.Future[Outcome]
+    future: asyncio.Future[TransactionOutcome]
 
 
 class ProposalQueue:
@@ -35,13 +35,13 @@ class ProposalQueue:
         """Sets how entries are proposed."""
         self._propose = propose
 
-    async def submit(self, record: bytes, schema: int = 1) -> Outcome:
+    async def submit(self, record: bytes, schema: int = 1) -> TransactionOutcome:
         """Proposes ``record``, which has the format ``schema``. Raises what the proposal raises."""
         if self._propose is None:
             raise Unavailable("the manager is still starting")
         if len(self._queue) >= MAX_QUEUED:
             raise Unavailable(f"the manager is overloaded: {len(self._queue)} changes are waiting")
-        future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[TransactionOutcome] = asyncio.get_running_loop().create_future()
         self._queue.append(_QueuedRecord(record, schema, future))
         if not self._draining:
             self._draining = True

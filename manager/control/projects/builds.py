@@ -20,14 +20,14 @@ from pyswarm.manager.tasks.images.holders import is_local
 _LISTING_TIMEOUT_S = 3.0
 
 
-class Build(NamedTuple):
+class LocalBuild(NamedTuple):
     """One build of an image that no registry has."""
 
     image: str
     key: str
 
 
-def needed_builds(view: View, deployment: Deployment) -> set[Build]:
+def needed_builds(view: View, deployment: Deployment) -> set[LocalBuild]:
     """Returns the builds that a rollback to the deployment would start: not those that its services have now, nor
     those of jobs, which do not run."""
     present = services_of(view, deployment.spec.name)
@@ -35,23 +35,23 @@ def needed_builds(view: View, deployment: Deployment) -> set[Build]:
     for spec in deployment.spec.services:
         if not is_local(spec) or spec.mode.is_job:
             continue
-        build, service = Build(spec.image, spec.pyswarm.image_key), present.get(spec.name)
-        if service is None or build != Build(service.spec.image, service.spec.pyswarm.image_key):
+        build, service = LocalBuild(spec.image, spec.pyswarm.image_key), present.get(spec.name)
+        if service is None or build != LocalBuild(service.spec.image, service.spec.pyswarm.image_key):
             builds.add(build)
     return builds
 
 
-async def is_gone(copies: ImageCopies, build: Build) -> bool:
+async def is_gone(copies: ImageCopies, build: LocalBuild) -> bool:
     """Whether no host that is up has the build. Raises Unavailable while a host that may have it cannot be asked,
     and NotFound if the hosts have only parts of the image."""
     return all(copy.key != build.key for copy in await copies.find(build.image, build.key))
 
 
-async def gone_builds(copies: ImageCopies, builds: Iterable[Build]) -> set[Build]:
+async def gone_builds(copies: ImageCopies, builds: Iterable[LocalBuild]) -> set[LocalBuild]:
     """Returns the builds that are gone. One that a silent host may have is not among them."""
     gone = set()
 
-    async def look_for(build: Build) -> None:
+    async def look_for(build: LocalBuild) -> None:
         try:
             async with asyncio.timeout(_LISTING_TIMEOUT_S):
                 if await is_gone(copies, build):

@@ -20,14 +20,14 @@ from pyswarm.manager.access.users import callers_view
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.consensus.state.transaction import ChangeTooLarge
-from pyswarm.manager.control.handler_table import Context, handles
-from pyswarm.manager.control.projects.builds import Build, gone_builds, needed_builds
+from pyswarm.manager.control.handler_table import HandlerContext, handles
+from pyswarm.manager.control.projects.builds import LocalBuild, gone_builds, needed_builds
 from pyswarm.manager.control.projects.locks import MAX_TEXT_CHARS, ProjectLocks, callers_name, require_project
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.tasks.deployments import records
 from pyswarm.manager.tasks.deployments.history import awaits_client, history_of, rollback_target
-from pyswarm.manager.tasks.deployments.snapshot import Snapshot, take_snapshot
+from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, take_snapshot
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.volume_data.backups.records import BACKUP
 from pyswarm.manager.volume_data.operations.steps import unfinished
@@ -51,7 +51,7 @@ class ProjectHistory:
         self._copies = copies
 
     @handles(calls.LIST_DEPLOYMENTS)
-    async def listed(self, request: pb.DeploymentRequest, _context: Context) -> pb.ListReply:
+    async def listed(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.ListReply:
         """The project's deployments without their specs, the oldest first."""
         await self._raft.read_barrier()
         view, lock = callers_view(self._store.view), self._locks.held(request.name)
@@ -59,14 +59,14 @@ class ProjectHistory:
             await self._store.require_readers(features.DEPLOYMENTS)
         needed = [needed_builds(view, deployment) for deployment in history]
         infos = [_info(view, history, deployment, lock.token if lock else None) for deployment in history]
-        gone = await gone_builds(self._copies, set[Build]().union(*needed))
+        gone = await gone_builds(self._copies, set[LocalBuild]().union(*needed))
         return list_reply(
             replace(info, missing_images=tuple(sorted({build.image for build in builds & gone})))
             for info, builds in zip(infos, needed, strict=True)
         )
 
     @handles(calls.CREATE_DEPLOYMENT)
-    async def begin(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+    async def begin(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
         """Adds a deployment that is about to change the project. Does nothing until all managers can store it."""
         await self._locks.require(request.name, request.token)
         if (op := restore.running_for(self._store.view, request.name)) is not None:
@@ -88,7 +88,7 @@ class ProjectHistory:
         return pb.Empty()
 
     @handles(calls.UPDATE_DEPLOYMENT)
-    async def finish(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+    async def finish(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
         """Records the project as the caller's deployment has left it, once, and notes its state."""
         await self._locks.require(request.name, request.token)
         if request.state not in ("starting", "incomplete", "healthy", "failed"):
@@ -113,7 +113,7 @@ class ProjectHistory:
         return pb.Empty()
 
     @handles(calls.REMOVE_DEPLOYMENT)
-    async def remove(self, request: pb.DeploymentRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.DeploymentRequest, _context: HandlerContext) -> pb.Empty:
         """Deletes the project's history. Its backups then expire like any others."""
         require_project(self._store.view, request.name)
 
@@ -125,7 +125,7 @@ class ProjectHistory:
         await self._store.update(build, reason="history remove")
         return pb.Empty()
 
-    async def _snapshot(self, project: str, only: set[str] | None = None) -> Snapshot:
+    async def _snapshot(self, project: str, only: set[str] | None = None) -> DeploymentSnapshot:
         """Stores its files first, as together they may not fit into one transaction."""
 
         def add(tx: Transaction, file: DeploymentFile) -> bool:

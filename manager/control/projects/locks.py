@@ -18,7 +18,7 @@ from pyswarm.common.types.deployment import LOCK_TIMEOUT_S, ProjectLock
 from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.tasks.deployments.history import history_of, is_half_done
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -55,7 +55,7 @@ class ProjectLocks:
         self._granted: dict[str, ProjectLock] = {}
 
     @handles(calls.LOCK_PROJECT)
-    async def lock(self, request: pb.LockProjectRequest, _context: Context) -> pb.LockProjectReply:
+    async def lock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.LockProjectReply:
         """Grants or renews the lock, or names who has it."""
         view = self._store.view
         require_project(view, request.name)
@@ -68,7 +68,7 @@ class ProjectLocks:
         return pb.LockProjectReply(is_half_done=any(map(is_half_done, history_of(view, request.name)[-1:])))
 
     @handles(calls.UNLOCK_PROJECT)
-    async def unlock(self, request: pb.LockProjectRequest, _context: Context) -> pb.Empty:
+    async def unlock(self, request: pb.LockProjectRequest, _context: HandlerContext) -> pb.Empty:
         """Ends the lock if it has the token."""
         require_project(self._store.view, request.name)
 

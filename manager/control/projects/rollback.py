@@ -21,7 +21,7 @@ from pyswarm.common.types.deployment import FileStep, RollbackPlan
 from pyswarm.manager.access.audit import Auditor
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.networks import add_network
 from pyswarm.manager.control.projects.builds import is_gone, needed_builds
 from pyswarm.manager.control.projects.locks import ProjectLocks, require_project
@@ -66,7 +66,7 @@ class ProjectRollback:
         self._files = FileControl(store, clock)
 
     @handles(calls.PLAN_ROLLBACK)
-    async def plan(self, request: pb.RollbackRequest, _context: Context) -> pb.ObjectReply:
+    async def plan(self, request: pb.RollbackRequest, _context: HandlerContext) -> pb.ObjectReply:
         """What a rollback would change. Raises what would stop it."""
         require_project(self._store.view, request.name)
         await self._store.require_readers(features.DEPLOYMENTS)
@@ -82,7 +82,7 @@ class ProjectRollback:
         return object_reply(replace(plan, replaced=_restored_already(self._store.view, request.name, plan)))
 
     @handles(calls.ROLLBACK_PROJECT)
-    async def roll_back(self, request: pb.RollbackRequest, context: Context) -> pb.WarningsReply:
+    async def roll_back(self, request: pb.RollbackRequest, context: HandlerContext) -> pb.WarningsReply:
         """Carries out what is left of the plan, or with ``prune`` only removes the services that the later code
         may have called until now. No job runs, and stopped services stay so."""
         await self._locks.require(request.name, request.token)

@@ -35,7 +35,7 @@ from pyswarm.manager.access.users.rights import require_bind, require_writable
 from pyswarm.manager.access.users.visibility import sees_listed
 from pyswarm.manager.access.users.volumes import require_own_path, require_own_volumes
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded
 from pyswarm.manager.control.validate.labels import check_labels
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
@@ -67,7 +67,7 @@ class VolumeBackups:
         self._volumes = volumes
 
     @handles(calls.BACKUP_VOLUME)
-    async def create(self, request: pb.BackupVolumeRequest, _context: Context) -> pb.BackupOperation:
+    async def create(self, request: pb.BackupVolumeRequest, _context: HandlerContext) -> pb.BackupOperation:
         """Starts a backup of the volume ``NAME`` or ``HOST/NAME``. Without ``max_pause`` nothing is paused."""
         store_name, max_pause = request.store, request.max_pause
         try:
@@ -90,13 +90,13 @@ class VolumeBackups:
         return pb.BackupOperation(operation=encoded(await self._store.update(build, reason="volume backup")))
 
     @handles(calls.VERIFY_BACKUP)
-    async def verify(self, request: pb.ReadVolumeBackupRequest, context: Context) -> pb.BackupOperation:
+    async def verify(self, request: pb.ReadVolumeBackupRequest, context: HandlerContext) -> pb.BackupOperation:
         """Starts reading all data of a backup."""
         operation, _ = await self._read(request, context.entry_node_id, is_download=False)
         return pb.BackupOperation(operation=encoded(operation))
 
     @handles(calls.DOWNLOAD_BACKUP)
-    async def download(self, request: pb.ReadVolumeBackupRequest, context: Context) -> pb.BackupOperation:
+    async def download(self, request: pb.ReadVolumeBackupRequest, context: HandlerContext) -> pb.BackupOperation:
         """Has a node send the archive of a backup to the caller's gateway."""
         operation, node_id = await self._read(request, context.entry_node_id, is_download=True)
         return pb.BackupOperation(operation=encoded(operation), node_id=node_id)
@@ -117,7 +117,7 @@ class VolumeBackups:
         return await self._store.update(build, reason="backup read")
 
     @handles(calls.REMOVE_BACKUP)
-    async def remove(self, request: pb.RemoveRequest, _context: Context) -> pb.Empty:
+    async def remove(self, request: pb.RemoveRequest, _context: HandlerContext) -> pb.Empty:
         """Removes a backup. Its data is deleted when no operation uses the volume's backups."""
 
         def build(tx: Transaction) -> None:
@@ -128,7 +128,7 @@ class VolumeBackups:
         return pb.Empty()
 
     @handles(calls.RESTORE_VOLUME)
-    async def restore(self, request: pb.RestoreVolumeRequest, context: Context) -> pb.BackupOperation:
+    async def restore(self, request: pb.RestoreVolumeRequest, context: HandlerContext) -> pb.BackupOperation:
         """Starts a restore from a backup or, without one, from the archive that the gateway will send. Says which
         node gets the volume."""
         name = request.name

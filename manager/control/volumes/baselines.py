@@ -20,7 +20,7 @@ from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import encoded, object_reply
 from pyswarm.manager.control.volumes.gateway_end import gateway_end
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -45,7 +45,7 @@ class Baselines:
         self._queries = queries
 
     @handles(calls.GET_BASELINE)
-    async def get(self, request: pb.BaselineRequest, _context: Context) -> pb.ObjectReply:
+    async def get(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Asks no node."""
         await self._raft.read_barrier()
         view = self._store.view
@@ -68,7 +68,7 @@ class Baselines:
         return object_reply(info)
 
     @handles(calls.COMPARE_FILES)
-    async def compare(self, request: pb.BaselineRequest, _context: Context) -> pb.ObjectReply:
+    async def compare(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.ObjectReply:
         """How the volume differs from the expected digests in ``content``."""
         await self._raft.read_barrier()
         volume = _volume(self._store.view, request.name)
@@ -76,13 +76,13 @@ class Baselines:
         return pb.ObjectReply(object=await self._queries.ask(volume.node_id, COMPARE_FILES, query, _COMPARE_S))
 
     @handles(calls.RECORD_VOLUME)
-    async def record(self, request: pb.BaselineRequest, _context: Context) -> pb.Empty:
+    async def record(self, request: pb.BaselineRequest, _context: HandlerContext) -> pb.Empty:
         """Replaces the baseline that has ``version``."""
         await self._store.update(lambda tx: _record(tx, request), reason="baseline")
         return pb.Empty()
 
     @handles(calls.SYNC_VOLUME)
-    async def sync(self, request: pb.BaselineRequest, context: Context) -> pb.BackupOperation:
+    async def sync(self, request: pb.BaselineRequest, context: HandlerContext) -> pb.BackupOperation:
         """Replaces the baseline, and starts to write the archive that the gateway will send. Both are one change,
         so that the baseline always names what may have been written."""
 

@@ -18,7 +18,7 @@ from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.volumes.found import adopt_anonymous, adopt_found, adopt_renamed
 from pyswarm.manager.control.volumes.paths import adopt_copy
 from pyswarm.manager.nodes.queries import Answers, QueryBroker
@@ -75,7 +75,7 @@ class VolumeCopies:
         return [copy for copies in [each for each in shown if each][:MAX_VOLUMES] for copy in copies]
 
     @handles(calls.ADOPT_VOLUME)
-    async def adopt(self, request: pb.AdoptVolumeRequest, _context: Context) -> pb.WarningsReply:
+    async def adopt(self, request: pb.AdoptVolumeRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Makes a slot keep its data in the volume ``name`` of another node. Deletes no data. Returns notes for
         the user about the copies that are no longer used."""
         name = request.name

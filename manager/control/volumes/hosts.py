@@ -10,12 +10,12 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN
 from pyswarm.common.types import Endpoint, Node, Service, ServiceSpec
-from pyswarm.common.types.hosts import Host, HostsQuery, PathState
+from pyswarm.common.types.hosts import HostAnswer, HostsQuery, PathState
 from pyswarm.manager.access.users import require_bind, require_caller
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.consensus.state.loop import Slices
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.control.volumes.paths import details_of, without_outdated
@@ -25,7 +25,7 @@ from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.tasks.images import ImageCopies
 from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.filters import is_platform
-from pyswarm.manager.volume_data.operations.targets import Capacity
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity
 from pyswarm.proto.control import calls
 from pyswarm.proto.queries import INSPECT_BINDS, INSPECT_PATHS
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -46,7 +46,7 @@ class HostSearch:
         self._queries = queries
 
     @handles(calls.FIND_HOSTS)
-    async def find(self, request: pb.FindHostsRequest, context: Context) -> pb.ListReply:
+    async def find(self, request: pb.FindHostsRequest, context: HandlerContext) -> pb.ListReply:
         """All nodes, the oldest first. Only those who may mount a path learn whether it exists."""
         query = decoded(request.query, HostsQuery)
         if max(len(query.placements), len(query.paths), len(query.groups)) > MAX_ITEMS:
@@ -86,7 +86,7 @@ class HostSearch:
             details = details_of(view, node.id, query.paths, infos.get(node.id, ()))
             states = without_outdated(view, node.id, query.paths, host.paths)
             host = replace(host, paths=states, keeps_paths=node.id in keeping, path_details=tuple(details))
-            has_room = tuple(not Capacity(view, [node]).obstacle(group, node.id) for group in groups)
+            has_room = tuple(not TargetCapacity(view, [node]).obstacle(group, node.id) for group in groups)
             host = replace(host, keeps_any_spelling=self._store.can_store(features.PATH_SPELLINGS))
             hosts.append(replace(host, has_room=has_room, keeps_groups=self._store.can_store(features.GROUPS)))
         return list_reply(hosts)
@@ -102,8 +102,8 @@ def _group(specs: Sequence[ServiceSpec]) -> Group:
     return Group(tuple(sorted(slots)), services, ())
 
 
-def _host(node: Node, fits: list[bool], answers: Answers[list[PathState]] | None, asked: int) -> Host:
-    host = Host(
+def _host(node: Node, fits: list[bool], answers: Answers[list[PathState]] | None, asked: int) -> HostAnswer:
+    host = HostAnswer(
         id=node.id,
         hostname=node.description.hostname,
         state=why_closed(node),

@@ -33,7 +33,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.control.asked_nodes import asked_nodes, left_out
 from pyswarm.manager.control.filters import decode_filters
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import list_reply
 from pyswarm.manager.control.volumes.filters import check_filters, passes, prune_order
 from pyswarm.manager.control.volumes.of_stacks import selects_stack, with_recorded_labels, without_moved_out
@@ -75,7 +75,7 @@ class VolumeControl:
         self._queries = queries
 
     @handles(calls.LIST_VOLUMES)
-    async def find(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
+    async def find(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.ListReply:
         """The volumes that pass the filters, sorted by host and name, and a warning for each node that did not
         answer.
 
@@ -172,7 +172,7 @@ class VolumeControl:
         return await self._store.update(build, reason="volume identity")
 
     @handles(calls.REMOVE_VOLUME)
-    async def remove(self, request: pb.VolumesRequest, _context: Context) -> pb.WarningsReply:
+    async def remove(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Removes a volume with its data, so that no task has to follow it any more. With ``force`` it is no error
         if the volume does not exist, and if its node does not answer, the cluster stops counting on the data
         there. The warnings name the services and the copies that are affected."""
@@ -241,7 +241,7 @@ class VolumeControl:
         return notes
 
     @handles(calls.PRUNE_VOLUMES)
-    async def prune(self, request: pb.VolumesRequest, _context: Context) -> pb.ListReply:
+    async def prune(self, request: pb.VolumesRequest, _context: HandlerContext) -> pb.ListReply:
         """Removes the volumes that no container uses and in which no service keeps data; returns those that were
         removed."""
         wanted = decode_filters(request.filters)

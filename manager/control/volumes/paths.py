@@ -17,7 +17,7 @@ from pyswarm.manager.access.users import require_caller
 from pyswarm.manager.access.users.rights import require_bind, require_owner
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import is_lost, remedies, volume_ref
@@ -51,7 +51,7 @@ from pyswarm.proto.v1 import control_pb2 as pb
 _MAX_NAME_CHARS = 63
 
 
-class PathRecords:
+class PathHandlers:
     """Runs on the leader only; every method may raise NotLeader."""
 
     def __init__(self, store: Store, raft: RaftLeadership, queries: QueryBroker) -> None:
@@ -60,7 +60,7 @@ class PathRecords:
         self._queries = queries
 
     @handles(calls.RECORD_PATHS)
-    async def record(self, request: pb.RecordPathsRequest, _context: Context) -> pb.WarningsReply:
+    async def record(self, request: pb.RecordPathsRequest, _context: HandlerContext) -> pb.WarningsReply:
         """Makes services keep their paths on a node, also those that are yet to be created."""
         asked = decoded(request.record, PathsRecord)
         uses = {name: recordable(label) for name, label in asked.services.items()}

@@ -16,7 +16,7 @@ from pyswarm.manager.access.users.rights import require_writable
 from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -40,7 +40,7 @@ class ProjectDataControl:
         self._surveys = surveys
 
     @handles(calls.BACKUP_PROJECT)
-    async def back_up(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+    async def back_up(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the backups, unless an earlier backup or the measuring of the data is in progress."""
         wanted, project = decoded(request.options, ProjectBackupRequest), request.name
         _caller(self._store.view, project)
@@ -66,7 +66,7 @@ class ProjectDataControl:
         return object_reply(await self._store.update(build, reason="project backup"))
 
     @handles(calls.PLAN_RESTORE)
-    async def plan(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+    async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """What a restore would put back, or else the one that is in progress."""
         await self._raft.read_barrier()
         reports = await self._ask_about_paths(request.name)
@@ -91,7 +91,7 @@ class ProjectDataControl:
         return await ask_before_restore(self._queries, view, data.volumes_of(view, project))
 
     @handles(calls.RESTORE_PROJECT)
-    async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+    async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the restore, unless a backup is in progress."""
         wanted, project = decoded(request.options, ProjectRestoreRequest), request.name
         await self._store.require_readers(features.PROJECT_BACKUPS)
@@ -110,7 +110,7 @@ class ProjectDataControl:
         return object_reply(await self._store.update(build, reason="project restore"))
 
 
-def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.Choice:
+def _choose(view: View, caller: User | None, project: str, wanted: ProjectRestoreRequest) -> choice.RestoreChoice:
     """Returns what a restore puts back. Raises PermissionDenied if the caller may not do that, so that a plan is
     refused like the restore, and before a rollback has changed anything."""
     withheld = {volume.id for volume in _shared_with_others(view, caller, project)}

@@ -20,7 +20,7 @@ from pyswarm.manager.access.users.visibility import stacks_in_words
 from pyswarm.manager.access.users.volumes import require_own_path
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -45,7 +45,7 @@ class UnsentData:
         self._queries = queries
 
     @handles(calls.PLAN_UNSENT_RESTORE)
-    async def plan(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+    async def plan(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Returns which volume gets each copy. Raises the error that the restore would."""
         copies, reports = await self._ask(decoded(request.options, UnsentRestoreRequest))
         view = self._store.view
@@ -67,7 +67,7 @@ class UnsentData:
         )
 
     @handles(calls.RESTORE_UNSENT)
-    async def restore(self, request: pb.ProjectDataRequest, _context: Context) -> pb.ObjectReply:
+    async def restore(self, request: pb.ProjectDataRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Starts the restore of the copies' backups, unless a backup of the present data is in progress."""
         wanted = decoded(request.options, UnsentRestoreRequest)
         copies, reports = await self._ask(wanted)
@@ -172,7 +172,7 @@ def _how_to_name_all(view: View, found: UnsentSet) -> str:
 
 def _plan_replacements(
     view: View, copies: Sequence[UnsentCopy], sources: Sequence[Backup | StreamEnd], reports: PathReports
-) -> list[replacement.Plan]:
+) -> list[replacement.ReplacementPlan]:
     """Returns how each volume gets its data. Raises PermissionDenied if the caller may not replace one."""
     caller = require_caller(view, ORIGIN.get())
     volumes = [view.volumes.find(copy.volume.id) for copy in copies]

@@ -18,7 +18,7 @@ from pyswarm.common.volumes.settings import SETTINGS, with_options
 from pyswarm.manager.access.users import callers_view, require_caller
 from pyswarm.manager.access.users.allowance import require_allowance
 from pyswarm.manager.consensus.state import Store, Transaction, View
-from pyswarm.manager.control.handler_table import Context, handles
+from pyswarm.manager.control.handler_table import HandlerContext, handles
 from pyswarm.manager.control.replies import object_reply
 from pyswarm.manager.control.volumes.listing_removal import VolumeControl
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -52,7 +52,7 @@ class VolumeUpdates:
         self._within_allowance = asyncio.Lock()
 
     @handles(calls.UPDATE_VOLUME)
-    async def update(self, request: pb.UpdateVolumeRequest, _context: Context) -> pb.ObjectReply:
+    async def update(self, request: pb.UpdateVolumeRequest, _context: HandlerContext) -> pb.ObjectReply:
         """Changes the settings that the request names, and begins the operation that applies them, if any."""
         options = request.settings
         if not options:

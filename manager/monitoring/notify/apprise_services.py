@@ -31,7 +31,13 @@ from pyswarm.manager.monitoring.notify.message import (
     message_of,
     reduced,
 )
-from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, OutOfTime, Result, failure_in
+from pyswarm.manager.monitoring.notify.protocol import (
+    DeliveryOrder,
+    DeliveryOutcome,
+    OutOfTime,
+    Result,
+    failure_in,
+)
 
 #: The schemes of the services that page people.
 PAGERS = frozenset(
@@ -54,7 +60,7 @@ _NO_ANSWER = "the message was sent, but a log gives no answer: look for the mess
 _TEXT = apprise.NotifyFormat.TEXT
 
 
-def notify_service(order: Order) -> Outcome:
+def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
     """Checks a URL of Apprise, or sends a message to it."""
     scheme = order.url.partition("://")[0].lower()
     asset = apprise.AppriseAsset(app_id="pyswarm", app_desc="pyswarm", async_mode=False)
@@ -63,9 +69,9 @@ def notify_service(order: Order) -> Outcome:
     except Exception:  # noqa: BLE001 - each service parses its own URLs, and some raise anything for a bad URL
         service = None
     if service is None:
-        return Outcome(Result.FAILED, _missing_requirement(scheme) or _INVALID)
+        return DeliveryOutcome(Result.FAILED, _missing_requirement(scheme) or _INVALID)
     if order.action == "check":
-        return Outcome()
+        return DeliveryOutcome()
     message = msgspec.json.decode(order.message, type=Message)
     kind = apprise.NotifyType(message.level.replace("error", "failure"))
     is_test = message.notifications[0].event == "test"
@@ -73,7 +79,7 @@ def notify_service(order: Order) -> Outcome:
     if scheme in PAGERS and getattr(service, "mode", "") != "logs":
         unresolved = [entry for entry in current(message.notifications) if entry.event != "resolved"]
         if not unresolved:
-            return Outcome(Result.SKIPPED)
+            return DeliveryOutcome(Result.SKIPPED)
         message = message_of(unresolved, message.swarm_id, message.sender)
         if is_test:
             kind = apprise.NotifyType.WARNING  # Opsgenie and Jira make no request for mere information
@@ -82,8 +88,8 @@ def notify_service(order: Order) -> Outcome:
     if outcome.result is not Result.DONE:
         return outcome
     if scheme in _ONE_WAY_SCHEMES:
-        return Outcome(Result.FAILED, _NO_ANSWER) if is_test else outcome
-    return outcome if traffic.statuses or traffic.has_connected else Outcome(Result.FAILED, _NO_REQUEST)
+        return DeliveryOutcome(Result.FAILED, _NO_ANSWER) if is_test else outcome
+    return outcome if traffic.statuses or traffic.has_connected else DeliveryOutcome(Result.FAILED, _NO_REQUEST)
 
 
 def _missing_requirement(scheme: str) -> str:
@@ -144,7 +150,7 @@ class _Traffic:
         self.log.seek(0)
         self.log.truncate()
 
-    def failure(self) -> Outcome:
+    def failure(self) -> DeliveryOutcome:
         # The logs of some services have their own codes instead of the status, such as ntfy's 40014.
         if self.statuses and self.statuses[-1] >= HTTPStatus.BAD_REQUEST:
             return failure_in(f"HTTP Error {self.statuses[-1]}")
@@ -153,25 +159,25 @@ class _Traffic:
 
 def _send(
     service: apprise.NotifyBase, versions: Iterator[tuple[str, str]], kind: apprise.NotifyType, traffic: _Traffic
-) -> Outcome:
+) -> DeliveryOutcome:
     """Sends the first version of a message that the service does not refuse for its content."""
     # A text fits, unless the service's own markup has made it longer.
     service.overflow_mode = apprise.OverflowMode.TRUNCATE
     # With "optional=yes" in the URL, Apprise would report a failure as a success.
     service.optional = False
-    sender, outcome = apprise.Apprise(service, service.asset), Outcome()
+    sender, outcome = apprise.Apprise(service, service.asset), DeliveryOutcome()
     try:
         for title, text in versions:
             traffic.start_attempt()
             if sender.notify(text, title, kind, body_format=_TEXT):
-                return Outcome()
+                return DeliveryOutcome()
             outcome = traffic.failure()
             if outcome.result is not Result.GIVEN_UP:
                 break
     except OutOfTime as exc:
         outcome = failure_in(str(exc))
     if traffic.reached_recipients:
-        return Outcome(Result.GIVEN_UP, f"only some recipients have got it, as {outcome.error}")
+        return DeliveryOutcome(Result.GIVEN_UP, f"only some recipients have got it, as {outcome.error}")
     return outcome
 
 

@@ -4,11 +4,11 @@ import signal
 from typing import NoReturn
 
 from pyswarm.common.runtime.python_child import serve
-from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, Order, Outcome, OutOfTime
+from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, DeliveryOrder, DeliveryOutcome, OutOfTime
 from pyswarm.manager.monitoring.notify.webhook import call_url
 
 
-def carry_out(order: Order) -> Outcome:
+def carry_out(order: DeliveryOrder) -> DeliveryOutcome:
     """Carries out an order with the adapter for its URL."""
     if order.url.lower().startswith(("http://", "https://")):
         return call_url(order)
@@ -25,4 +25,4 @@ def _interrupt(*_signal: object) -> NoReturn:
 if __name__ == "__main__":
     signal.signal(signal.SIGALRM, _interrupt)
     signal.alarm(CHILD_TIMEOUT_S)
-    serve(Order, carry_out)
+    serve(DeliveryOrder, carry_out)

@@ -10,27 +10,27 @@ from pyswarm.common.types.notify import HEARTBEAT, Notification, NotifyTarget
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
-from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, Order, Outcome, Result
+from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, DeliveryOrder, DeliveryOutcome, Result
 from pyswarm.manager.monitoring.status.wording import node_name
 
 TIMEOUT_S = CHILD_TIMEOUT_S + 5.0
 
 #: Carries out an order, and returns how it has ended.
-Deliver = Callable[[Order], Awaitable[Outcome]]
+Deliver = Callable[[DeliveryOrder], Awaitable[DeliveryOutcome]]
 
 
-async def deliver(order: Order) -> Outcome:
+async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
     """Implements ``Deliver``."""
     try:
-        return await call_child(child.__name__, order, Outcome, timeout_s=TIMEOUT_S)
+        return await call_child(child.__name__, order, DeliveryOutcome, timeout_s=TIMEOUT_S)
     except Unavailable as exc:
-        return Outcome(Result.FAILED, str(exc))
+        return DeliveryOutcome(Result.FAILED, str(exc))
 
 
-def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> Order:
+def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> DeliveryOrder:
     """The order that sends notifications to a target as one message, or calls the heartbeat URL."""
     if target.name == HEARTBEAT:
-        return Order("ping", target.url)
+        return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
     message = message_of(told, swarm_id, node_name(node) if node is not None else sender_id)
-    return Order("send", target.url, msgspec.json.encode(message))
+    return DeliveryOrder("send", target.url, msgspec.json.encode(message))

@@ -23,7 +23,7 @@ from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, Transaction, View
 from pyswarm.manager.monitoring.notify import alerts
 from pyswarm.manager.monitoring.notify.delivery import Deliver, deliver, order_for
-from pyswarm.manager.monitoring.notify.protocol import Outcome, Result
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOutcome, Result
 from pyswarm.manager.monitoring.notify.reboot_effects import reboots_explain_lost_quorum
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.status.nodes import LEADER_PROBLEM_ID
@@ -207,7 +207,7 @@ class Notifier:
             self._local = self._local.without_queued(target.name, local)
         await self._record(target, outcome)
 
-    async def _record(self, target: NotifyTarget, outcome: Outcome) -> None:
+    async def _record(self, target: NotifyTarget, outcome: DeliveryOutcome) -> None:
         """Counts a target's failures. The leader also stores its state, and what has left its queue."""
         attempts, now = self._attempts_of(target), timestamp(self._clock.now())
         attempts.failures = attempts.failures + 1 if outcome.result is Result.FAILED else 0

@@ -33,7 +33,7 @@ _REASONS = (
 )
 
 
-class Order(msgspec.Struct, frozen=True):
+class DeliveryOrder(msgspec.Struct, frozen=True):
     """``check`` sends nothing, ``ping`` is a GET request, and ``send`` delivers the JSON of a ``Message``."""
 
     action: Literal["check", "ping", "send"]
@@ -53,7 +53,7 @@ class Result(StrEnum):
     GIVEN_UP = "given up"
 
 
-class Outcome(msgspec.Struct, frozen=True):
+class DeliveryOutcome(msgspec.Struct, frozen=True):
     """The result of an order. ``error`` says why it has failed or was given up, without any part of its URL."""
 
     result: Result = Result.DONE
@@ -64,10 +64,10 @@ class OutOfTime(BaseException):
     """Raised in the child process after ``CHILD_TIMEOUT_S``. It is no ``Exception``, as Apprise catches those."""
 
 
-def failure_in(text: str) -> Outcome:
+def failure_in(text: str) -> DeliveryOutcome:
     """Returns the failure that an error's message or a library's log describes."""
     for pattern, reason in _REASONS:
         if found := re.search(pattern, text):
             error = found.expand(reason)
-            return Outcome(Result.GIVEN_UP if error in _CONTENT_REFUSALS else Result.FAILED, error)
-    return Outcome(Result.FAILED, "the server did not accept the request")
+            return DeliveryOutcome(Result.GIVEN_UP if error in _CONTENT_REFUSALS else Result.FAILED, error)
+    return DeliveryOutcome(Result.FAILED, "the server did not accept the request")

@@ -9,23 +9,29 @@ import msgspec
 
 from pyswarm.common.version import VERSION
 from pyswarm.manager.monitoring.notify.message import Message, reduced
-from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, OutOfTime, Result, failure_in
+from pyswarm.manager.monitoring.notify.protocol import (
+    DeliveryOrder,
+    DeliveryOutcome,
+    OutOfTime,
+    Result,
+    failure_in,
+)
 
 _HTTP_TIMEOUT_S = 10.0
 _INVALID = "the URL needs a host and a valid port, and other characters than ASCII or spaces must be encoded"
 
 
-def call_url(order: Order) -> Outcome:
+def call_url(order: DeliveryOrder) -> DeliveryOutcome:
     """Carries out an order. A message that is refused for its content is sent once more, without its texts."""
     if not _is_valid(order.url):
-        return Outcome(Result.FAILED, _INVALID)
+        return DeliveryOutcome(Result.FAILED, _INVALID)
     if order.action == "check":
-        return Outcome()
+        return DeliveryOutcome()
     outcome = _request(order.url, order.message)
     if outcome.result is not Result.GIVEN_UP:
         return outcome
     if order.action == "ping":
-        return Outcome(Result.FAILED, outcome.error)  # a heartbeat has no content to give up
+        return DeliveryOutcome(Result.FAILED, outcome.error)  # a heartbeat has no content to give up
     message = msgspec.json.decode(order.message, type=Message)
     return _request(order.url, msgspec.json.encode(reduced(message)))
 
@@ -38,7 +44,7 @@ def _is_valid(url: str) -> bool:
         return False
 
 
-def _request(url: str, body: bytes) -> Outcome:
+def _request(url: str, body: bytes) -> DeliveryOutcome:
     """Sends a POST request, or a GET request if the body is empty."""
     parts = urlsplit(url)
     address = parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl()
@@ -53,7 +59,7 @@ def _request(url: str, body: bytes) -> Outcome:
         urllib.request.build_opener(_NoRedirects).open(request, timeout=_HTTP_TIMEOUT_S).close()
     except (OSError, ValueError, http.client.HTTPException, OutOfTime) as exc:
         return failure_in(str(exc))
-    return Outcome()
+    return DeliveryOutcome()
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):

@@ -25,7 +25,7 @@ from pyswarm.manager.monitoring.status.log_tails import LogTails, ReadLogs
 from pyswarm.manager.monitoring.status.nodes import NoLeader
 from pyswarm.manager.monitoring.status.observer import NodeObserver
 from pyswarm.manager.monitoring.status.promotions import pending_promotions
-from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, Facts, swarm_status
+from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS, StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import ServiceHealth, examine
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
@@ -172,7 +172,7 @@ class StatusCollector:
         }
         observer = self._observer
         self._promotions = pending_promotions(self._store.view, self._promotions, now)
-        facts = Facts(
+        facts = StatusFacts(
             now,
             services,
             placements,

@@ -11,7 +11,7 @@ from pyswarm.common.types.domain_status import DomainProblem, DomainState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
-from pyswarm.manager.resources.domains.availability import Availability, Fault, Finding
+from pyswarm.manager.resources.domains.availability import Availability, Fault, ObservedFault
 from pyswarm.manager.resources.domains.issuers import acme_server
 from pyswarm.manager.resources.domains.passwords import why_passwords
 from pyswarm.manager.resources.domains.status import why_proxies
@@ -62,7 +62,7 @@ def _of_service(view: View, service: Service, availability: Availability) -> Pro
     return _problem(service, alike, worst.problem, worst.since, *_remedy(service, worst))
 
 
-def _remedy(service: Service, finding: Finding) -> tuple[str, tuple[str, ...]]:
+def _remedy(service: Service, finding: ObservedFault) -> tuple[str, tuple[str, ...]]:
     """Returns what to do, and the commands for it."""
     logs = command_line("pyswarm service logs", option("--tail", "50"), service.spec.name)
     if finding.fault is Fault.NOT_LISTENING:

@@ -18,7 +18,7 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
 from pyswarm.manager.resources.volume_records.presence import ask_about_paths
 from pyswarm.manager.volume_data.operations.steps import unfinished
-from pyswarm.manager.volume_data.recovery.host_loss import Facts, bind_sources, devices
+from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, bind_sources, devices
 from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
 
 #: Returns the addresses of a name; none if it has no record.
@@ -63,14 +63,14 @@ class FactFinder:
         #: By name, the one that was asked for longest ago first.
         self._addresses: dict[str, frozenset[str]] = {}
 
-    def facts(self) -> Facts:
+    def facts(self) -> HostLossFacts:
         """The last answers, applied to the present nodes."""
         view = self._store.view
         # A host that has joined again has the address of its old node.
         nodes = sorted(view.nodes.values(), key=lambda node: node.created_at)
         owners = {addr: n.id for n in nodes for addr in known_addrs(n)}
         hosts = {name: {owners.get(addr, "") for addr in found} for name, found in self._addresses.items()}
-        return Facts(
+        return HostLossFacts(
             missing_paths=self._missing_paths,
             # An address of no node may be that of a load balancer.
             domain_hosts={name: min(ids) for name, ids in hosts.items() if len(ids) == 1 and "" not in ids},

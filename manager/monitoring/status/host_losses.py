@@ -15,7 +15,7 @@ from pyswarm.manager.consensus.state.loop import Slices
 from pyswarm.manager.consensus.state.tables import Table
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder
-from pyswarm.manager.volume_data.recovery.host_loss import Facts, LossPlanner
+from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
 
 _TICK_S = 10.0
 #: Between two rounds, unless a node goes down or comes back.
@@ -63,7 +63,7 @@ class HostLosses:
                 with suppress(NotLeader):
                     await self._finder.ask_recorded_paths()
 
-    def facts(self) -> Facts:
+    def facts(self) -> HostLossFacts:
         """What was last found out beside the store."""
         return self._finder.facts()
 
@@ -77,7 +77,7 @@ class HostLosses:
     def _is_small(self) -> bool:
         return len(self._store.view.tasks) <= MAX_TASKS_ON_REQUEST
 
-    async def recovery_facts(self) -> Facts:
+    async def recovery_facts(self) -> HostLossFacts:
         """The facts, after asking the nodes for their volumes again. May raise NotLeader."""
         await self._finder.ask_volumes()
         return self.facts()
@@ -120,7 +120,7 @@ class HostLosses:
 
 
 async def plan_losses(
-    view: View, node_ids: Sequence[str], facts: Facts, clock: Clock, *, is_consistent: bool = False
+    view: View, node_ids: Sequence[str], facts: HostLossFacts, clock: Clock, *, is_consistent: bool = False
 ) -> list[HostLossPlan]:
     """Plans for each node, and lets the leader's other work go on meanwhile."""
     slices = Slices(clock)

@@ -59,7 +59,7 @@ _KINDS = ("swarm", "node", "network", "volume", "service", "domain", "backup")
 
 
 @dataclass(frozen=True)
-class Facts:
+class StatusFacts:
     """What is known beside the store. ``placements`` has the scheduler's explanations by service id, ``usages``
     those of nearly full volumes by their ids, and ``first_seen`` the earliest known time of earlier problems, by
     id and severity, as an error has not begun with the warning before it."""
@@ -97,7 +97,7 @@ class Facts:
     availability: Mapping[str, Availability] = field(default_factory=dict)
 
 
-def swarm_status(view: View, facts: Facts) -> SwarmStatus:
+def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
     """The status of what ``view`` shows."""
     causes = _RootCauses(view, facts)
     own: list[Problem] = []
@@ -150,14 +150,16 @@ def _awaits_reboot(node: Node) -> bool:
     return requires_reboot(node) and node.status.state is NodeState.READY and not is_rebooting(node)
 
 
-def _own_problem(view: View, health: ServiceHealth, facts: Facts, of_image: Problem | None) -> Problem | None:
+def _own_problem(
+    view: View, health: ServiceHealth, facts: StatusFacts, of_image: Problem | None
+) -> Problem | None:
     """An image without which no task can start explains their failures."""
     if of_image is not None and of_image.severity is Severity.ERROR:
         return of_image
     return service_problem(view, health, facts.placements.get(health.service.id), facts.now) or of_image
 
 
-def _completed(problem: Problem, affected: Sequence[str], facts: Facts) -> Problem:
+def _completed(problem: Problem, affected: Sequence[str], facts: StatusFacts) -> Problem:
     """The store forgets old tasks and has no time for some problems, so the earliest one that was seen is kept."""
     if affected:
         problem = replace(problem, affected=tuple(sorted(affected)), severity=Severity.ERROR)
@@ -169,7 +171,7 @@ def _rank(problem: Problem) -> tuple[bool, int, datetime, str]:
     return problem.severity is not Severity.ERROR, _KINDS.index(problem.kind), problem.since or EPOCH, problem.id
 
 
-def _summary(view: View, facts: Facts, broken: int) -> Summary:
+def _summary(view: View, facts: StatusFacts, broken: int) -> Summary:
     ready = sum(node.status.state is NodeState.READY for node in view.nodes.values())
     managers = len(view.nodes.managers())
     counts = [each.counts for each in facts.services if not each.service.spec.mode.is_job]
@@ -186,7 +188,7 @@ def _summary(view: View, facts: Facts, broken: int) -> Summary:
 class _RootCauses:
     """The problems below services, and which of them explains a service's trouble."""
 
-    def __init__(self, view: View, facts: Facts) -> None:
+    def __init__(self, view: View, facts: StatusFacts) -> None:
         self._view = view
         self._by_id = {health.service.id: health for health in facts.services}
         #: The ids of problems: by the id of a node that runs nothing, or whose tunnel is blocked; and by the
@@ -207,7 +209,7 @@ class _RootCauses:
         ]
         self.awaited: dict[str, Node] = {}
 
-    def _of_nodes(self, facts: Facts) -> Iterator[Problem]:
+    def _of_nodes(self, facts: StatusFacts) -> Iterator[Problem]:
         view = self._view
         stranded: dict[str, list[Volume]] = {}
         for volume in stranded_volumes(view):
@@ -234,13 +236,13 @@ class _RootCauses:
         for volume in stranded:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
-    def _of_tunnels(self, facts: Facts) -> Iterator[Problem]:
+    def _of_tunnels(self, facts: StatusFacts) -> Iterator[Problem]:
         of_hosts = host_network_problems(self._view, facts.host_networks)
         for ends, problem in (*of_hosts, *tunnel_problems(self._view, facts.failed_paths)):
             self._tunnels = dict.fromkeys(ends, problem.id) | self._tunnels
             yield problem
 
-    def _of_volumes(self, facts: Facts) -> Iterator[Problem]:
+    def _of_volumes(self, facts: StatusFacts) -> Iterator[Problem]:
         has_quorum = facts.no_leader is None or facts.no_leader.is_elected
         for volume, problem in synchronous_problems(self._view, () if has_quorum else facts.unreachable_managers):
             if problem.severity is Severity.ERROR:

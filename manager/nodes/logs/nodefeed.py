@@ -28,7 +28,7 @@ MAX_FAILURE_CHARS = 300
 MAX_FAILURES = 1000
 
 
-class State(Enum):
+class FeedState(Enum):
     """The state of a node's stream. ``WAITING``: the node has not opened it yet. ``BROKEN``: it ended too early,
     and the node has to be asked again. ``ABSENT``: the node is not waited for any more. ``DONE``: the node has
     sent all."""
@@ -78,7 +78,7 @@ class NodeFeed:
         self, node_id: str, options: pb.LogOptions, *, changed: Callable[[], None], notify: Callable[[str], None]
     ) -> None:
         self.node_id = node_id
-        self.state = State.WAITING
+        self.state = FeedState.WAITING
         self.tasks: dict[str, OrderedTask] = {}
         self.failures: dict[str, str] = {}
         #: Since when the node has been expected to open a stream. The subscription sets it.
@@ -117,21 +117,21 @@ class NodeFeed:
     @property
     def is_interrupted(self) -> bool:
         """Whether to ask the node again. Who follows a log also wants the lines of a node that came too late."""
-        return self.state is State.BROKEN or (self.state is State.ABSENT and self._options.follow)
+        return self.state is FeedState.BROKEN or (self.state is FeedState.ABSENT and self._options.follow)
 
     def restart(self) -> None:
         """Sends the node all orders again. Messages from its earlier streams are refused."""
-        if self.state is State.DONE:
+        if self.state is FeedState.DONE:
             return
-        if self.state is State.ABSENT:
+        if self.state is FeedState.ABSENT:
             self.waiting_since_s = None
-        self._stop(State.WAITING)
+        self._stop(FeedState.WAITING)
         self._begun = False
         self._notify(self.node_id)
 
     def next_order(self, subscription_id: str) -> pb.LogOrder | None:
         """The order with everything that the node has not been told yet; None if there is nothing."""
-        if self.state in (State.ABSENT, State.DONE, State.BROKEN):
+        if self.state in (FeedState.ABSENT, FeedState.DONE, FeedState.BROKEN):
             return None
         order = pb.LogOrder(subscription_id=subscription_id)
         if not self._begun:
@@ -150,10 +150,10 @@ class NodeFeed:
 
     def open(self) -> int:
         """Begins a stream of the node; returns its number."""
-        if self.state is not State.WAITING:
+        if self.state is not FeedState.WAITING:
             raise SessionInvalid("no request is pending for these logs")
         self._stream += 1
-        self.state = State.OPEN
+        self.state = FeedState.OPEN
         self._changed()
         return self._stream
 
@@ -201,24 +201,24 @@ class NodeFeed:
             return
         for ordered in self.tasks.values():
             ordered.finished = True
-        self._stop(State.DONE)
+        self._stop(FeedState.DONE)
 
     def broke(self, stream: int) -> None:
         """Notes that a stream ended too early, unless a newer one replaced it."""
         if stream == self._stream:
-            self._stop(State.BROKEN)
+            self._stop(FeedState.BROKEN)
 
     def give_up(self) -> None:
         """Stops waiting for a node that is away. What it has sent still goes to the reader."""
-        if self.state is not State.DONE:
-            self._stop(State.ABSENT)
+        if self.state is not FeedState.DONE:
+            self._stop(FeedState.ABSENT)
 
     def close(self) -> None:
         """Drops everything, as nobody reads any more."""
         self._waiting.clear()
-        self._stop(State.DONE)
+        self._stop(FeedState.DONE)
 
-    def _stop(self, state: State) -> None:
+    def _stop(self, state: FeedState) -> None:
         self.state = state
         self._stream += 1
         self._room.set()
@@ -229,7 +229,7 @@ class NodeFeed:
     @property
     def is_exhausted(self) -> bool:
         """Whether the reader has taken everything, and the node sends nothing more."""
-        return not self._waiting and self.state in (State.ABSENT, State.DONE)
+        return not self._waiting and self.state in (FeedState.ABSENT, FeedState.DONE)
 
     @property
     def has_given_all(self) -> bool:

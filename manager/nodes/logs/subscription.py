@@ -14,7 +14,7 @@ from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.nodes.logs.nodefeed import BacklogEnd, NodeFeed, State
+from pyswarm.manager.nodes.logs.nodefeed import BacklogEnd, FeedState, NodeFeed
 from pyswarm.manager.nodes.logs.target import LogTarget
 from pyswarm.proto.v1 import logs_pb2 as pb
 
@@ -90,7 +90,7 @@ class LogSubscription:
             await self._wakeup.wait()
 
     def _unopened(self) -> list[NodeFeed]:
-        return [feed for feed in self.target.feeds.values() if feed.state in (State.WAITING, State.BROKEN)]
+        return [feed for feed in self.target.feeds.values() if feed.state in (FeedState.WAITING, FeedState.BROKEN)]
 
     def _expire_timeouts(self, now_s: float) -> None:
         for feed in self._unopened():

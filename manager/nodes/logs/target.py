@@ -7,7 +7,7 @@ from pyswarm.common.docker.log_frames import Cursor
 from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.types import EPOCH, Node, NodeState, Task, TaskState
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.nodes.logs.nodefeed import NodeFeed, OrderedTask, State
+from pyswarm.manager.nodes.logs.nodefeed import FeedState, NodeFeed, OrderedTask
 from pyswarm.manager.nodes.logs.notice import incomplete
 from pyswarm.proto.logs import cursor_of
 from pyswarm.proto.v1 import logs_pb2 as pb
@@ -137,6 +137,6 @@ class LogTarget:
 
     def notice(self, view: View) -> str:
         """What is missing, and why; empty when nothing is."""
-        absent = [feed.node_id for feed in self.feeds.values() if feed.state is State.ABSENT]
+        absent = [feed.node_id for feed in self.feeds.values() if feed.state is FeedState.ABSENT]
         failures = {task_id: text for feed in self.feeds.values() for task_id, text in feed.failures.items()}
         return incomplete(view, absent, failures, self._unplaced if self._task_id else ())

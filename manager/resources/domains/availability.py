@@ -25,7 +25,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.domains.labels import ignores_errors
 from pyswarm.common.services.start_times import LISTEN_TIMEOUT_S, START_GRACE
 from pyswarm.common.types import EPOCH, Domain, Service, Task, timestamp
-from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
+from pyswarm.common.types.domain_status import DomainProblem, DomainState, ListeningPort
 from pyswarm.common.types.usage import STEP_S, RequestCounts
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.domains.tasks import (
@@ -50,7 +50,7 @@ class TaskPorts:
     """What a task's node said when it was last asked. ``listeners`` is None if the node did not answer."""
 
     asked_at: datetime
-    listeners: Sequence[Listener] | None
+    listeners: Sequence[ListeningPort] | None
     #: The ports on which the task has listened at any time.
     ever_open: frozenset[int] = frozenset()
 
@@ -72,7 +72,7 @@ class Fault(Enum):
 
 
 @dataclass(frozen=True)
-class Finding:
+class ObservedFault:
     """A fault that was first seen at ``since``, and last at ``seen_at``. It is reported once it is confirmed."""
 
     fault: Fault
@@ -87,13 +87,13 @@ class Availability:
     """The judgement of one service, from which the next judgement continues."""
 
     #: The domains on whose port no task listens.
-    closed_ports: Mapping[Domain, Finding] = field(default_factory=dict)
+    closed_ports: Mapping[Domain, ObservedFault] = field(default_factory=dict)
     #: What the proxies have seen. They count by service, so this concerns all of its domains.
-    of_requests: Finding | None = None
+    of_requests: ObservedFault | None = None
     #: When the service was last known to take no connections. That explains the failures until then.
     last_down_at: datetime = EPOCH
 
-    def finding_for(self, domain: Domain) -> Finding | None:
+    def finding_for(self, domain: Domain) -> ObservedFault | None:
         """Returns what is to be reported about one of the `routed_domains`."""
         closed = self.closed_ports.get(domain)
         if closed is not None and closed.is_confirmed:
@@ -144,8 +144,12 @@ def still_valid(availability: Availability, newest_task: Task) -> Availability:
 
 
 def _closed_port(
-    domain: Domain, tasks: Sequence[Task], ports: Mapping[str, TaskPorts], earlier: Finding | None, now: datetime
-) -> Finding | None:
+    domain: Domain,
+    tasks: Sequence[Task],
+    ports: Mapping[str, TaskPorts],
+    earlier: ObservedFault | None,
+    now: datetime,
+) -> ObservedFault | None:
     """Returns a finding unless a task listens on the domain's port, or nothing is known against that."""
     if not tasks:
         return earlier if earlier is not None and earlier.is_confirmed else None
@@ -162,7 +166,7 @@ def _closed_port(
     is_due = seen_at - since >= OUTAGE_AFTER and not is_starting
     is_confirmed = is_due or (earlier is not None and earlier.is_confirmed)
     fault, problem = _explain_port(newest, domain, ports[newest.id])
-    return Finding(fault, problem, since, seen_at, is_confirmed)
+    return ObservedFault(fault, problem, since, seen_at, is_confirmed)
 
 
 def _may_be_starting(task: Task, port: int, ports: TaskPorts, now: datetime) -> bool:
@@ -192,9 +196,9 @@ def _no_connection(
     service: Service,
     requests: Mapping[int, RequestCounts],
     up_since: datetime,
-    earlier: Finding | None,
+    earlier: ObservedFault | None,
     now: datetime,
-) -> Finding | None:
+) -> ObservedFault | None:
     """Returns a finding if the proxies have tried for a minute to connect, and have not succeeded since."""
     connected_at = _last_connected_at(requests)
     failed_at = [_end_of(step) for step, counts in requests.items() if counts.unconnected]
@@ -210,10 +214,12 @@ def _no_connection(
         f"every attempt to connect to a task of {service.spec.name} fails: clients get 503",
         hint="have it listen on 0.0.0.0; 'pyswarm network check' finds a fault between the hosts",
     )
-    return Finding(Fault.NO_CONNECTION, problem, min(failed_at), max(failed_at))
+    return ObservedFault(Fault.NO_CONNECTION, problem, min(failed_at), max(failed_at))
 
 
-def _server_errors(service: Service, requests: Mapping[int, RequestCounts], up_since: datetime) -> Finding | None:
+def _server_errors(
+    service: Service, requests: Mapping[int, RequestCounts], up_since: datetime
+) -> ObservedFault | None:
     """Returns a finding if most requests end with a 5xx status, apart from those that an outage explains."""
     connected_at = _last_connected_at(requests)
     total, errors, error_times = 0, 0, []
@@ -232,7 +238,7 @@ def _server_errors(service: Service, requests: Mapping[int, RequestCounts], up_s
         f"{errors} of {total} requests in five minutes have ended with a 5xx status",
         hint=f"{quoted_command('pyswarm service logs', service.spec.name)} may say why",
     )
-    return Finding(Fault.SERVER_ERRORS, problem, min(error_times), max(error_times))
+    return ObservedFault(Fault.SERVER_ERRORS, problem, min(error_times), max(error_times))
 
 
 def _last_connected_at(requests: Mapping[int, RequestCounts]) -> datetime:

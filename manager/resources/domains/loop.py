@@ -19,9 +19,9 @@ from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction
 from pyswarm.manager.resources.domains import local_ca, plan
 from pyswarm.manager.resources.domains.issuers import AcmeServer
 from pyswarm.manager.resources.domains.keys import ensure_keys
-from pyswarm.manager.resources.domains.orders import Orders
+from pyswarm.manager.resources.domains.orders import CertificateOrders
 from pyswarm.manager.resources.domains.pem import certified_key
-from pyswarm.manager.resources.domains.plan import Action, Wanted
+from pyswarm.manager.resources.domains.plan import CertificateAction, WantedCertificate
 
 log = get_logger("domains")
 
@@ -32,7 +32,7 @@ _NAMES_PER_TRANSACTION = 20
 #: Timers do not follow changes of the wall clock, by which certificates expire.
 _LONGEST_SLEEP_S = 3600.0
 _PAUSE_AFTER_BUG_S = 600.0
-_ACME_ACTIONS = (Action.ORDER, Action.ASK_RENEWAL_INFO)
+_ACME_ACTIONS = (CertificateAction.ORDER, CertificateAction.ASK_RENEWAL_INFO)
 
 
 class _Job(NamedTuple):
@@ -47,11 +47,11 @@ class CertificateLoop(StoreLoop):
 
     def __init__(self, store: Store, clock: Clock, http_port: int = PROXY_PORTS[0]) -> None:
         super().__init__(store, clock)
-        self._orders = Orders(store, clock, http_port)
+        self._orders = CertificateOrders(store, clock, http_port)
         self._owner = TaskGroupOwner(self.name)
         self._jobs: dict[str, _Job] = {}
         #: None after a change that may concern it.
-        self._wanted: dict[str, Wanted] | None = None
+        self._wanted: dict[str, WantedCertificate] | None = None
         self._check_at_s = 0.0
 
     async def run(self) -> None:
@@ -80,11 +80,11 @@ class CertificateLoop(StoreLoop):
         if self._wanted or len(self.store.view.domain_certificates):
             self.wake_in(self._check_at_s - self.clock.monotonic())
 
-    async def _check(self, wanted: dict[str, Wanted]) -> None:
+    async def _check(self, wanted: dict[str, WantedCertificate]) -> None:
         self._cancel_outdated_jobs(wanted)
         records, now = self.store.view.domain_certificates, timestamp(self.clock.now())
         to_change = [name for name in wanted if name not in records]
-        for_acme: list[tuple[datetime, DomainCertificate, Action]] = []
+        for_acme: list[tuple[datetime, DomainCertificate, CertificateAction]] = []
         for record in records.values():
             due = plan.schedule(record, wanted.get(record.name), now)
             is_pruned = plan.pruned(record, wanted.get(record.name), now) == record
@@ -96,7 +96,7 @@ class CertificateLoop(StoreLoop):
                     self._check_in((at - now).total_seconds())
                 else:
                     for_acme.append((at, record, action))
-        for _, record, action in sorted(for_acme, key=lambda job: (job[2] is not Action.ORDER, job[0])):
+        for _, record, action in sorted(for_acme, key=lambda job: (job[2] is not CertificateAction.ORDER, job[0])):
             self._start_job(record, action, wanted[record.name].server)
         # The resulting events bring the next check, and with it the remaining names.
         batch = to_change[:_NAMES_PER_TRANSACTION]
@@ -105,20 +105,22 @@ class CertificateLoop(StoreLoop):
     def _check_in(self, delay_s: float) -> None:
         self._check_at_s = min(self._check_at_s, self.clock.monotonic() + delay_s)
 
-    def _cancel_outdated_jobs(self, wanted: dict[str, Wanted]) -> None:
+    def _cancel_outdated_jobs(self, wanted: dict[str, WantedCertificate]) -> None:
         for name, job in self._jobs.items():
             if name not in wanted or wanted[name].server != job.server:
                 job.task.cancel()
 
-    def _start_job(self, record: DomainCertificate, action: Action, server: AcmeServer | None) -> None:
+    def _start_job(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer | None) -> None:
         if server is not None and record.name not in self._jobs and len(self._jobs) < MAX_ACME_JOBS:
             task = self._owner.spawn(self._work(record, action, server), record.name)
             self._jobs[record.name] = _Job(server, task)
             task.add_done_callback(partial(self._job_ended, record.name))
 
-    async def _work(self, record: DomainCertificate, action: Action, server: AcmeServer) -> None:
+    async def _work(self, record: DomainCertificate, action: CertificateAction, server: AcmeServer) -> None:
         try:
-            await (self._orders.order if action is Action.ORDER else self._orders.ask_renewal_info)(record, server)
+            await (self._orders.order if action is CertificateAction.ORDER else self._orders.ask_renewal_info)(
+                record, server
+            )
         except Exception:
             # No backoff was stored, and repeating at once would use up the CA's rate limits.
             log.exception("certificate order failed", domain=record.name)
@@ -130,22 +132,26 @@ class CertificateLoop(StoreLoop):
         self.wake_in(0)
 
 
-def _change(all_wanted: dict[str, Wanted], tx: Transaction, name: str) -> bool:
+def _change(all_wanted: dict[str, WantedCertificate], tx: Transaction, name: str) -> bool:
     """Does for a name what is due and needs no ACME."""
     wanted, stored = all_wanted.get(name), tx.view.domain_certificates.get(name)
     record = plan.pruned(stored or DomainCertificate(id=name, name=name), wanted, tx.now)
 
-    def is_due(action: Action) -> bool:
+    def is_due(action: CertificateAction) -> bool:
         at = plan.schedule(record, wanted, tx.now).get(action)
         return at is not None and at <= tx.now
 
-    if is_due(Action.DELETE):
+    if is_due(CertificateAction.DELETE):
         tx.delete(record)
         return True
     keys = ensure_keys(tx)
-    if wanted is not None and is_due(Action.READ_SECRET) and (secret := tx.view.secrets.get(wanted.secret_id)):
+    if (
+        wanted is not None
+        and is_due(CertificateAction.READ_SECRET)
+        and (secret := tx.view.secrets.get(wanted.secret_id))
+    ):
         record = with_secret(record, secret)
-    if is_due(Action.SIGN):
+    if is_due(CertificateAction.SIGN):
         record = plan.with_issued(record, local_ca.sign(keys, name, tx.now), tx.now)
     (tx.create if stored is None else tx.update)(record)
     return True

@@ -36,7 +36,7 @@ _FIRST_POLL_S, _LONGEST_POLL_S = 0.25, 5.0
 _STORE_RETRY_S = 1.0
 
 
-class Orders:
+class CertificateOrders:
     """``http_port`` is where the proxies answer challenges."""
 
     def __init__(self, store: Store, clock: Clock, http_port: int) -> None:

@@ -25,7 +25,7 @@ _FAILURE_WINDOW = timedelta(hours=1)
 _MAX_SKEW = timedelta(hours=1)
 
 
-class Wanted(NamedTuple):
+class WantedCertificate(NamedTuple):
     """Where a name's certificate is to come from: the version ``secret_id`` of a secret, an ACME ``server``, or
     with neither the swarm's CA."""
 
@@ -33,7 +33,7 @@ class Wanted(NamedTuple):
     server: AcmeServer | None = None
 
 
-class Action(enum.Enum):
+class CertificateAction(enum.Enum):
     """What can be due for a name."""
 
     DELETE = enum.auto()
@@ -44,13 +44,13 @@ class Action(enum.Enum):
     ASK_RENEWAL_INFO = enum.auto()
 
 
-def wanted_certificates(view: View) -> dict[str, Wanted]:
+def wanted_certificates(view: View) -> dict[str, WantedCertificate]:
     """The names that services have. Of the secrets that the services of one name have, the one that was last
     created or updated serves it."""
     if view.cluster is None:
         return {}
     settings = view.cluster.spec.pyswarm.https
-    wanted: dict[str, Wanted] = {}
+    wanted: dict[str, WantedCertificate] = {}
     secrets: list[tuple[datetime, str, str]] = []
     for service in view.services.values():
         endpoint = service.endpoint
@@ -59,11 +59,11 @@ def wanted_certificates(view: View) -> dict[str, Wanted]:
             if versions:
                 secrets.append((versions[-1].created_at, versions[-1].id, name))
             else:
-                wanted[name] = Wanted(server=acme_server(settings, name))
-    return wanted | {name: Wanted(secret_id=secret_id) for _, secret_id, name in sorted(secrets)}
+                wanted[name] = WantedCertificate(server=acme_server(settings, name))
+    return wanted | {name: WantedCertificate(secret_id=secret_id) for _, secret_id, name in sorted(secrets)}
 
 
-def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> DomainCertificate:
+def pruned(record: DomainCertificate, wanted: WantedCertificate | None, now: datetime) -> DomainCertificate:
     """The record without what belongs to earlier services or settings. ``wanted`` is None for an unused name."""
     if wanted is None:
         return replace(record, is_used=False, own=None, own_error=None, is_renewal_requested=False)
@@ -79,30 +79,34 @@ def pruned(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> D
     return record if wanted.secret_id else replace(record, own=None, own_error=None)
 
 
-def schedule(record: DomainCertificate, wanted: Wanted | None, now: datetime) -> dict[Action, datetime]:
+def schedule(
+    record: DomainCertificate, wanted: WantedCertificate | None, now: datetime
+) -> dict[CertificateAction, datetime]:
     """When each action is due for a pruned record. ``EPOCH`` means at once."""
     if wanted is None:
-        return {Action.DELETE: _kept_until(record)}
+        return {CertificateAction.DELETE: _kept_until(record)}
     if wanted.secret_id:
         last_read = record.own_error or record.own
         if last_read is None or last_read.secret_id != wanted.secret_id:
-            return {Action.READ_SECRET: EPOCH}
+            return {CertificateAction.READ_SECRET: EPOCH}
         if record.own is not None:
             return {}
-    due = {Action.SIGN: _signing_time(record, now)}
+    due = {CertificateAction.SIGN: _signing_time(record, now)}
     if wanted.server is not None and record.issued is not None:
         is_current = record.issued.directory == wanted.server.directory
         if record.failure is not None:
             failure = record.failure
-            due[Action.ORDER] = failure.blocked_until if record.is_renewal_requested else failure.retry_at
+            due[CertificateAction.ORDER] = (
+                failure.blocked_until if record.is_renewal_requested else failure.retry_at
+            )
         elif record.order is not None or record.is_renewal_requested or not is_current:
-            due[Action.ORDER] = EPOCH
+            due[CertificateAction.ORDER] = EPOCH
         else:
             # Times beyond these limits were set by a clock that was ahead.
             is_info_due = record.renewal_info_at > now + RENEWAL_INFO_INTERVAL + _MAX_SKEW
             is_too_late = record.renew_at >= record.issued.not_after
-            due[Action.ORDER] = _latest_renewal(record.issued) if is_too_late else record.renew_at
-            due[Action.ASK_RENEWAL_INFO] = EPOCH if is_info_due else record.renewal_info_at
+            due[CertificateAction.ORDER] = _latest_renewal(record.issued) if is_too_late else record.renew_at
+            due[CertificateAction.ASK_RENEWAL_INFO] = EPOCH if is_info_due else record.renewal_info_at
     return due
 
 

@@ -6,7 +6,7 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.domains.labels import format_domain
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Domain, Service, Task
-from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
+from pyswarm.common.types.domain_status import DomainProblem, DomainState, ListeningPort
 from pyswarm.manager.consensus.state import View
 
 
@@ -30,12 +30,12 @@ def serving_tasks(view: View, service: Service) -> list[Task]:
     return [task for task in view.tasks.by_service(service.id) if task.is_serving and task.http_port]
 
 
-def reachable_ports(listeners: Sequence[Listener]) -> frozenset[int]:
+def reachable_ports(listeners: Sequence[ListeningPort]) -> frozenset[int]:
     """Returns the ports on which the proxies can reach a container that has these listeners."""
     return frozenset(listener.port for listener in listeners if not listener.is_loopback)
 
 
-def why_port(task: Task, domain: Domain, listeners: Sequence[Listener]) -> DomainProblem:
+def why_port(task: Task, domain: Domain, listeners: Sequence[ListeningPort]) -> DomainProblem:
     """Explains why a task takes no requests for a domain whose port is not among its `reachable_ports`."""
     port = task.port_of(domain)
     reachable = sorted(reachable_ports(listeners))

@@ -22,7 +22,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 CURRENT = datetime.max.replace(tzinfo=UTC)
 
 
-class Copy(NamedTuple):
+class RecoveryCopy(NamedTuple):
     """A backup, or else the standby. It has all that was written before ``at``. ``node_id`` is empty in S3."""
 
     at: datetime
@@ -37,21 +37,21 @@ def has_current_standby(volume: Volume) -> bool:
     return state is not None and state.is_current and not has_restarted
 
 
-def _synchronous_copy(volume: Volume) -> Copy | None:
+def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
     state, status = volume.replication.synchronous, volume.replication.sync_status
     if state is None or not state.roles.standby_id:
         return None
     if has_current_standby(volume):
-        return Copy(CURRENT, state.roles.standby_id)
+        return RecoveryCopy(CURRENT, state.roles.standby_id)
     at = status.since if state.is_current and status is not None else state.outdated_at
-    return Copy(at, state.roles.standby_id) if at is not None else None
+    return RecoveryCopy(at, state.roles.standby_id) if at is not None else None
 
 
-def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[Copy]:
+def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[RecoveryCopy]:
     """The volume's good copies, newest first, whether or not their nodes are up. A caller that asks about many
     volumes passes the ``backups`` of each, which saves a search through all."""
     found = [
-        Copy(backup.fresh_at, "" if backup.repository.store else backup.repository.node_id, backup)
+        RecoveryCopy(backup.fresh_at, "" if backup.repository.store else backup.repository.node_id, backup)
         for backup in (view.backups.values() if backups is None else backups)
         if backup.repository.volume_id == volume.uid
         and backup.is_good
@@ -59,13 +59,13 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
     ]
     state = volume.replication
     if state.standby_node_id and state.copied_at is not None and not volume.is_superseded(state.copied_at):
-        found.insert(0, Copy(state.copied_at, state.standby_node_id))
+        found.insert(0, RecoveryCopy(state.copied_at, state.standby_node_id))
     if (standby := _synchronous_copy(volume)) is not None:
         found.insert(0, standby)
     return sorted(found, key=lambda copy: copy.at, reverse=True)
 
 
-def newest_copy(view: View, volume: Volume, without: str = "") -> Copy | None:
+def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
     """The newest good copy that can be read now, or could be if the node ``without`` were lost."""
     return next(
         (
@@ -106,7 +106,7 @@ def volume_ref(view: View, volume: Volume) -> str:
     return on_host(host, volume.spec.name)
 
 
-def recovery_command(view: View, volume: Volume, copy: Copy) -> str:
+def recovery_command(view: View, volume: Volume, copy: RecoveryCopy) -> str:
     """The command that replaces a lost volume by the copy."""
     if copy.backup is None:
         return command_line("pyswarm volume failover", volume_ref(view, volume))

@@ -26,7 +26,7 @@ class _Table(Protocol[T_co]):
     def values(self) -> Iterable[T_co]: ...
 
 
-class View(Protocol):
+class GroupView(Protocol):
     """What is needed of the store's view, which the scheduler's decisions must not import."""
 
     @property
@@ -58,7 +58,7 @@ class Group(NamedTuple):
         return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
 
 
-def group_of(view: View, volume: Volume) -> Group:
+def group_of(view: GroupView, volume: Volume) -> Group:
     """The group of a volume, which is the first of its ``volumes``."""
     return Groups(view.services.values(), view.volumes.values()).of_volume(volume)
 
@@ -86,7 +86,7 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
     )
 
 
-def why_left_behind(view: View, volume: Volume) -> str:
+def why_left_behind(view: GroupView, volume: Volume) -> str:
     """Names a service that mounts the volume and would not move with it; empty if there is none."""
     for service in left_behind(view, volume):
         reason = "has --volume-placement free" if not follows(service.spec.pyswarm) else "is global"
@@ -94,7 +94,7 @@ def why_left_behind(view: View, volume: Volume) -> str:
     return ""
 
 
-def left_behind(view: View, volume: Volume) -> Iterator[Service]:
+def left_behind(view: GroupView, volume: Volume) -> Iterator[Service]:
     """The services that mount the volume and would not follow it: global ones, and those placed freely."""
     for claim in volume.claims:
         service = view.services.get(claim.service_id)

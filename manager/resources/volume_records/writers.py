@@ -5,12 +5,12 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from msgspec.structs import replace
 
 from pyswarm.common.types import Service, Volume
-from pyswarm.manager.resources.volume_records.groups import View, next_task
+from pyswarm.manager.resources.volume_records.groups import GroupView, next_task
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 
-def writers_of(view: View, volume: Volume) -> Iterator[Hashable]:
+def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
     """Stands for each slot that writes the volume. A removed service counts, as it may be deployed again."""
     for claim in volume.claims:
         service = view.services.get(claim.service_id)

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from pyswarm.common.runtime.python_child import serve
 from pyswarm.common.text import one_line
-from pyswarm.manager.resources.zones.protocol import Change, Failure, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import Failure, RecordChange, RecordSet, ZoneReply, ZoneRequest
 from pyswarm.manager.resources.zones.providers.interface import Provider, reason_of
 
 _MAX_REASON_CHARS = 300
 
 
-def handle(request: Request) -> Reply:
+def handle(request: ZoneRequest) -> ZoneReply:
     """Reads the zone, and makes the request's changes."""
 
     def presentable(reason: str) -> str:
@@ -34,18 +34,20 @@ def handle(request: Request) -> Reply:
         zone = provider.read()
         failures = apply_changes(provider, zone.records, request.changes)
     except Exception as exc:  # noqa: BLE001 - the errors of the providers' libraries have no common base
-        return Reply(error=presentable(reason_of(exc)))
+        return ZoneReply(error=presentable(reason_of(exc)))
     shown = tuple(replace(failure, reason=presentable(failure.reason)) for failure in failures)
-    return Reply(zone.records, zone.nameservers, shown)
+    return ZoneReply(zone.records, zone.nameservers, shown)
 
 
-def apply_changes(provider: Provider, records: Sequence[RecordSet], changes: Sequence[Change]) -> list[Failure]:
+def apply_changes(
+    provider: Provider, records: Sequence[RecordSet], changes: Sequence[RecordChange]
+) -> list[Failure]:
     """Makes the changes to a zone that has these ``records``, and returns those that have failed."""
     present = {(record.name, record.type): record.values for record in records}
     failures: list[Failure] = []
-    removals: list[Change] = []
-    others: list[Change] = []
-    after_removals: list[Change] = []
+    removals: list[RecordChange] = []
+    others: list[RecordChange] = []
+    after_removals: list[RecordChange] = []
     for change in changes:
         kept = tuple(value for value in change.before if value in change.after)
         if present.get((change.name, change.type), ()) != change.before:
@@ -66,4 +68,4 @@ def apply_changes(provider: Provider, records: Sequence[RecordSet], changes: Seq
 
 
 if __name__ == "__main__":
-    serve(Request, handle)
+    serve(ZoneRequest, handle)

@@ -4,20 +4,20 @@ from collections.abc import Awaitable, Callable
 
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.python_child import call_child
-from pyswarm.manager.resources.zones.protocol import Reply, Request
+from pyswarm.manager.resources.zones.protocol import ZoneReply, ZoneRequest
 
-AskProvider = Callable[[Request], Awaitable[Reply]]
+AskProvider = Callable[[ZoneRequest], Awaitable[ZoneReply]]
 
 READ_TIMEOUT_S = 25.0
 #: Cloudflare takes a request for each record, and Hetzner up to 20 s for a change.
 _CHANGE_TIMEOUT_S = 120.0
 
 
-async def ask_provider(request: Request) -> Reply:
+async def ask_provider(request: ZoneRequest) -> ZoneReply:
     """Returns the zone's records and the changes that have failed. Raises Unavailable if the zone cannot be read,
     or if the provider takes no changes at all."""
     timeout_s = _CHANGE_TIMEOUT_S if request.changes else READ_TIMEOUT_S
-    reply = await call_child("pyswarm.manager.resources.zones.child", request, Reply, timeout_s=timeout_s)
+    reply = await call_child("pyswarm.manager.resources.zones.child", request, ZoneReply, timeout_s=timeout_s)
     if reply.error:
         raise Unavailable(reply.error)
     return reply

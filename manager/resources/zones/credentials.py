@@ -8,7 +8,7 @@ import re
 from pyswarm.common.domains.dns_providers import DNS_PROVIDERS, CredentialKind
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.system.text_files import text_of
-from pyswarm.manager.resources.zones.protocol import Credentials
+from pyswarm.manager.resources.zones.protocol import ProviderCredentials
 
 #: Only so much of a secret is searched.
 _MAX_CHARS = 16384
@@ -30,7 +30,7 @@ _KEY_STATEMENT = re.compile(
 _STRING_OR_COMMENT = re.compile(r'(?P<string>"[^"\n]*")|(?:#|//)[^\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
 
 
-def read_credentials(provider: str, secret: str, data: bytes) -> Credentials:
+def read_credentials(provider: str, secret: str, data: bytes) -> ProviderCredentials:
     """Returns the credentials in the content of the secret with this name. Raises InvalidArgument."""
     try:
         text = text_of(data, errors="replace")[:_MAX_CHARS]
@@ -43,10 +43,10 @@ def read_credentials(provider: str, secret: str, data: bytes) -> Credentials:
     found = _TOKEN_LINE.fullmatch(lines[0]) if len(lines) == 1 else None
     if found is None:
         raise InvalidArgument(f"secret {secret} must have the provider's API token, and nothing else")
-    return Credentials(found["token"])
+    return ProviderCredentials(found["token"])
 
 
-def _tsig_key(secret: str, text: str) -> Credentials:
+def _tsig_key(secret: str, text: str) -> ProviderCredentials:
     without_comments = _STRING_OR_COMMENT.sub(lambda found: found["string"] or " ", text)
     key = _KEY_LINE.fullmatch(text.strip("\"'")) or _KEY_STATEMENT.search(without_comments)
     if key is None or not key["secret"]:
@@ -58,4 +58,4 @@ def _tsig_key(secret: str, text: str) -> Credentials:
         raise InvalidArgument(
             f"the algorithm of the TSIG key in secret {secret} is not supported: use {', '.join(_ALGORITHMS)}"
         )
-    return Credentials(key["secret"], key["name"], algorithm)
+    return ProviderCredentials(key["secret"], key["name"], algorithm)

@@ -23,7 +23,7 @@ from pyswarm.manager.resources.zones.child_calls import AskProvider, ask_provide
 from pyswarm.manager.resources.zones.plan import plan_changes
 from pyswarm.manager.resources.zones.protocol import Failure
 from pyswarm.manager.resources.zones.settings import request_for
-from pyswarm.manager.resources.zones.wanted import Wanted, names_by_zone, wanted_records
+from pyswarm.manager.resources.zones.wanted import WantedRecords, names_by_zone, wanted_records
 
 log = get_logger("zones")
 
@@ -131,7 +131,7 @@ class ZoneLoop(StoreLoop):
         self._check_at_s = 0.0
         self.wake_in(0)
 
-    async def _attempt(self, zone: Zone, wanted: Wanted, progress: _Progress) -> None:
+    async def _attempt(self, zone: Zone, wanted: WantedRecords, progress: _Progress) -> None:
         try:
             try:
                 wait_s = await self._update_records(zone, wanted, progress.backoff)
@@ -150,7 +150,7 @@ class ZoneLoop(StoreLoop):
             progress.inputs = None
             await self.clock.sleep(_LONGEST_RETRY_S)
 
-    async def _update_records(self, zone: Zone, wanted: Wanted, backoff: Backoff) -> float:
+    async def _update_records(self, zone: Zone, wanted: WantedRecords, backoff: Backoff) -> float:
         """Reads the zone, changes its records, and stores the result. Returns when to do so again, in seconds."""
         versions = self.store.view.secrets.versions(zone.spec.secret_id)
         if not versions:

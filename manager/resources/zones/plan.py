@@ -14,16 +14,16 @@ from dataclasses import dataclass, field
 
 from pyswarm.common.text import abridged
 from pyswarm.common.types.zone import Zone
-from pyswarm.manager.resources.zones.protocol import TTL_S, Change, RecordSet
+from pyswarm.manager.resources.zones.protocol import TTL_S, RecordChange, RecordSet
 from pyswarm.manager.resources.zones.records import ZoneRecords, described
-from pyswarm.manager.resources.zones.wanted import Values, Wanted
+from pyswarm.manager.resources.zones.wanted import Values, WantedRecords
 
 
 @dataclass
-class Plan:
+class ZonePlan:
     """The changes, and the fields of `Zone` once the changes are made."""
 
-    changes: list[Change] = field(default_factory=list)
+    changes: list[RecordChange] = field(default_factory=list)
     addrs: Values = field(default_factory=dict)
     challenges: Values = field(default_factory=dict)
     originals: Values = field(default_factory=dict)
@@ -33,7 +33,7 @@ class Plan:
     replaced_ttl_s: int = 0
 
 
-def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Plan:
+def plan_changes(zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]) -> ZonePlan:
     """Compares what is wanted with the ``records`` that were read."""
     planner = _Planner(zone, wanted, records)
     for name in sorted(wanted.names):
@@ -46,12 +46,12 @@ def plan_changes(zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> Pl
 
 
 class _Planner:
-    def __init__(self, zone: Zone, wanted: Wanted, records: Sequence[RecordSet]) -> None:
+    def __init__(self, zone: Zone, wanted: WantedRecords, records: Sequence[RecordSet]) -> None:
         self._zone = zone
         self._wanted = wanted
         self._created = zone.addrs.keys() - zone.originals.keys()
         self._records = ZoneRecords(zone.name, records, self._created)
-        self.plan = Plan()
+        self.plan = ZonePlan()
 
     def plan_used_name(self, name: str) -> None:
         """Gives the name the wanted addresses, unless the name points elsewhere."""
@@ -141,7 +141,7 @@ class _Planner:
         # A long TTL would lead visitors to a dead host for hours. The TTL of a proxied record cannot be changed.
         needs_shorter_ttl = bool(ours) and ttl_s > TTL_S and not is_proxied
         if before != after or needs_shorter_ttl:
-            self.plan.changes.append(Change(name, record_type, before, after, is_proxied))
+            self.plan.changes.append(RecordChange(name, record_type, before, after, is_proxied))
             self.plan.replaced_ttl_s = max(self.plan.replaced_ttl_s, ttl_s)
         if ours:
             owned = self.plan.addrs if is_address else self.plan.challenges

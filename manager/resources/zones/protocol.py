@@ -7,7 +7,7 @@ DNS_PORT = 53
 TTL_S = 60
 
 
-class Credentials(msgspec.Struct, frozen=True):
+class ProviderCredentials(msgspec.Struct, frozen=True):
     """An API token, or a TSIG key with its name and algorithm."""
 
     secret: str
@@ -29,7 +29,7 @@ class RecordSet(msgspec.Struct, frozen=True):
     is_proxied: bool = False
 
 
-class Change(msgspec.Struct, frozen=True):
+class RecordChange(msgspec.Struct, frozen=True):
     """Replaces the values of a record set, if they still are ``before``. Without values there is no such set."""
 
     name: str
@@ -48,18 +48,18 @@ class Failure(msgspec.Struct, frozen=True):
     reason: str
 
 
-class Request(msgspec.Struct, frozen=True):
+class ZoneRequest(msgspec.Struct, frozen=True):
     """Reads a zone, and then makes the ``changes``. ``server`` is a host for RFC 2136, else empty or a URL."""
 
     zone: str
     provider: str
-    credentials: Credentials
+    credentials: ProviderCredentials
     server: str = ""
     port: int = DNS_PORT
-    changes: tuple[Change, ...] = ()
+    changes: tuple[RecordChange, ...] = ()
 
 
-class Reply(msgspec.Struct, frozen=True):
+class ZoneReply(msgspec.Struct, frozen=True):
     """The zone as it was before the changes, and the changes that have failed. An ``error`` concerns the whole
     zone, and leaves open which changes were made."""
 

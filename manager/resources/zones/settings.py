@@ -11,17 +11,17 @@ from pyswarm.common.text import excerpt
 from pyswarm.common.types import Secret
 from pyswarm.common.types.zone import ZoneSpec
 from pyswarm.manager.resources.zones.credentials import read_credentials
-from pyswarm.manager.resources.zones.protocol import DNS_PORT, Request
+from pyswarm.manager.resources.zones.protocol import DNS_PORT, ZoneRequest
 
 
-def request_for(name: str, spec: ZoneSpec, secret: Secret) -> Request:
+def request_for(name: str, spec: ZoneSpec, secret: Secret) -> ZoneRequest:
     """Returns the request that reads the zone. Raises InvalidArgument."""
     if spec.provider not in DNS_PROVIDERS:
         raise InvalidArgument(f'unknown provider "{excerpt(spec.provider)}": use {", ".join(DNS_PROVIDERS)}')
     credentials = read_credentials(spec.provider, secret.spec.name, secret.spec.data)
     if DNS_PROVIDERS[spec.provider] is CredentialKind.TSIG_KEY:
-        return Request(name, spec.provider, credentials, *_host_and_port(spec.server))
-    return Request(name, spec.provider, credentials, _api_url(spec.server) if spec.server else "")
+        return ZoneRequest(name, spec.provider, credentials, *_host_and_port(spec.server))
+    return ZoneRequest(name, spec.provider, credentials, _api_url(spec.server) if spec.server else "")
 
 
 def _host_and_port(server: str) -> tuple[str, int]:

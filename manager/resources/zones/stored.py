@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from pyswarm.common.types.zone import Withdrawal, Zone
 from pyswarm.manager.resources.zones.hosts import published_addrs
-from pyswarm.manager.resources.zones.plan import Plan
-from pyswarm.manager.resources.zones.protocol import DNS_PORT, Failure, Reply, Request
+from pyswarm.manager.resources.zones.plan import ZonePlan
+from pyswarm.manager.resources.zones.protocol import DNS_PORT, Failure, ZoneReply, ZoneRequest
 from pyswarm.manager.resources.zones.status import failure_summary
-from pyswarm.manager.resources.zones.wanted import Values, Wanted, merged
+from pyswarm.manager.resources.zones.wanted import Values, WantedRecords, merged
 
 
-def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
+def before_changes(zone: Zone, plan: ZonePlan, now: datetime) -> Zone:
     """Returns the zone as it is stored before the changes, any of which may fail or be the leader's last act."""
     # The address of a host that is dropped from an adopted name is published until then.
     adopted: Values = {}
@@ -33,7 +33,9 @@ def before_changes(zone: Zone, plan: Plan, now: datetime) -> Zone:
     )
 
 
-def after_changes(zone: Zone, wanted: Wanted, plan: Plan, failures: Sequence[Failure], now: datetime) -> Zone:
+def after_changes(
+    zone: Zone, wanted: WantedRecords, plan: ZonePlan, failures: Sequence[Failure], now: datetime
+) -> Zone:
     """Returns the zone as it is stored once all changes but the ``failures`` are made."""
     failed = {failure.name: failure.reason for failure in failures}
     originals = {name: addrs for name, addrs in zone.originals.items() if name in failed}
@@ -61,7 +63,7 @@ def for_earlier_managers(zone: Zone) -> Zone:
     return replace(zone, error=failure_summary(zone), failures={}, bypassed_wildcards={})
 
 
-def nameservers(request: Request, reply: Reply) -> tuple[tuple[str, int], ...]:
+def nameservers(request: ZoneRequest, reply: ZoneReply) -> tuple[tuple[str, int], ...]:
     """Where the zone's authoritative servers listen. The host's resolver may not know those of a private zone."""
     glue = {record.name: record.values[0] for record in reply.records if record.type == "A" and record.values}
     hosts = {name: glue.get(name, name) for name in sorted(reply.nameservers)}
@@ -70,7 +72,7 @@ def nameservers(request: Request, reply: Reply) -> tuple[tuple[str, int], ...]:
     )
 
 
-def _not_removed(plan: Plan, failures: Sequence[Failure], record_type: str) -> Values:
+def _not_removed(plan: ZonePlan, failures: Sequence[Failure], record_type: str) -> Values:
     """Returns the values that the failed changes of this type should have removed, by name."""
     failed = {failure.name for failure in failures if failure.type == record_type}
     values: Values = {}
@@ -80,5 +82,5 @@ def _not_removed(plan: Plan, failures: Sequence[Failure], record_type: str) -> V
     return values
 
 
-def _cached_until(zone: Zone, plan: Plan, now: datetime) -> datetime:
+def _cached_until(zone: Zone, plan: ZonePlan, now: datetime) -> datetime:
     return max(zone.cached_until, now + timedelta(seconds=plan.replaced_ttl_s))

@@ -17,7 +17,7 @@ Values = dict[str, tuple[str, ...]]
 CHALLENGE_LABEL = "_acme-challenge"
 
 
-class Wanted(NamedTuple):
+class WantedRecords(NamedTuple):
     """What a zone should have: ``addrs`` for each of ``names``, and the TXT values of ACME's ``challenges``."""
 
     names: frozenset[str]
@@ -50,7 +50,7 @@ def challenge_name(name: str) -> str:
     return f"{CHALLENGE_LABEL}.{name.removeprefix('*.')}"
 
 
-def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> Wanted:
+def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[str, ...]) -> WantedRecords:
     """Returns what the zone should have, for these names and addresses."""
     answers: list[Values] = []
     for record in view.domain_certificates.values():
@@ -59,7 +59,7 @@ def wanted_records(view: View, zone: Zone, names: Collection[str], addrs: tuple[
             if len(name) <= MAX_HOSTNAME_CHARS:
                 answers.append({name: (record.order.txt_value,)})
     nodes = tuple(view.nodes.values())
-    return Wanted(
+    return WantedRecords(
         names=frozenset(names),
         addrs=addrs,
         challenges=merged(*answers),

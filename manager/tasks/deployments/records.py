@@ -12,13 +12,13 @@ from pyswarm.common.types.deployment import Deployment, DeploymentNote, Deployme
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments.health import state_of
 from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
-from pyswarm.manager.tasks.deployments.snapshot import Snapshot, credentials_of, name_of
+from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, credentials_of, name_of
 
 #: How long the tasks of a deployment must have run when the next one begins.
 _STABLE_S = 5.0
 
 
-def begin(tx: Transaction, now: Snapshot, new: Deployment, backups: Sequence[str]) -> None:
+def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
     """Adds ``new`` with the next number. A project that is older than its history first gets an entry as it is
     ``now``, whose files must be stored."""
     project = now.spec.name
@@ -40,7 +40,7 @@ def begin(tx: Transaction, now: Snapshot, new: Deployment, backups: Sequence[str
     tx.create(_numbered(replace(new, spec=DeploymentSpec(name=project)), history[-1].number + 1 if history else 1))
 
 
-def record(tx: Transaction, now: Snapshot, state: DeploymentState) -> None:
+def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> None:
     """Gives the present deployment its specs. If it has changed nothing but tasks, the one before it goes on."""
     *earlier, present = history_of(tx.view, now.spec.name)
     # An 'up' must not complete a rollback that has changed nothing.
@@ -76,7 +76,7 @@ def unused_files(view: View, project: str) -> list[str]:
     return [file.id for file in view.deployment_files.values() if file.project == project and file.id not in used]
 
 
-def _with_rotated(view: View, left: Deployment, now: Snapshot) -> tuple[str, ...]:
+def _with_rotated(view: View, left: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:
     """The files of a deployment that is left, with the credentials that its data has by now."""
     credentials = credentials_of(left.spec.services)
     rotated = {name_of(file): file.id for file in now.files if name_of(file) in credentials}

@@ -24,7 +24,7 @@ FileName = tuple[FileKind, str]
 _MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
 
 
-class Snapshot(NamedTuple):
+class DeploymentSnapshot(NamedTuple):
     """A project as it is now, with the files that ``spec`` names."""
 
     spec: DeploymentSpec
@@ -41,7 +41,7 @@ def services_of(view: View, project: str) -> dict[str, Service]:
     }
 
 
-def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> Snapshot:
+def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> DeploymentSnapshot:
     """Of all services, or ``only`` of those with these names. External networks, secrets and configs are not the
     project's to keep."""
     services = [each for name, each in sorted(services_of(view, project).items()) if only is None or name in only]
@@ -58,7 +58,7 @@ def take_snapshot(view: View, project: str, only: Container[str] | None = None) 
         networks=tuple(sorted((n.spec for n in networks if stack_of(n, view) == project), key=lambda n: n.name)),
         files=tuple(file.id for file in files),
     )
-    return Snapshot(spec, files)
+    return DeploymentSnapshot(spec, files)
 
 
 def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:

@@ -64,7 +64,7 @@ def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
     return node.status.state is NodeState.DOWN and is_planned and not has_data
 
 
-class Verdict(Enum):
+class LivenessVerdict(Enum):
     """What the leader concludes about a node."""
 
     #: It is not overdue.
@@ -255,29 +255,33 @@ class Liveness:
         """Whether the node was heard or is expected."""
         return node_id in self._peers
 
-    def verdict(self, node_id: str, now_s: float) -> Verdict:
+    def verdict(self, node_id: str, now_s: float) -> LivenessVerdict:
         """What the node's silence means by now."""
         peer = self._peers.get(node_id)
         if peer is None:
-            return Verdict.UNDECIDED
+            return LivenessVerdict.UNDECIDED
         if peer.until_s is not None:
-            return Verdict.EXITED if now_s < peer.until_s else Verdict.LOST
+            return LivenessVerdict.EXITED if now_s < peer.until_s else LivenessVerdict.LOST
         if peer.calls or now_s < self._overdue_s(peer):
-            return Verdict.ALIVE
+            return LivenessVerdict.ALIVE
         if now_s >= self._deadline_s(peer, now_s):
-            return Verdict.LOST
+            return LivenessVerdict.LOST
         if peer.is_restarting:
-            return Verdict.EXITED
-        return Verdict.UNDECIDED if self._backlog.is_behind(now_s) else Verdict.SUSPECT
+            return LivenessVerdict.EXITED
+        return LivenessVerdict.UNDECIDED if self._backlog.is_behind(now_s) else LivenessVerdict.SUSPECT
 
-    def verdicts(self, now_s: float) -> dict[str, Verdict]:
+    def verdicts(self, now_s: float) -> dict[str, LivenessVerdict]:
         """The verdict on each node that was heard or is expected."""
         return {node_id: self.verdict(node_id, now_s) for node_id in self._peers}
 
     def there(self, now_s: float) -> Iterator[str]:
         """Returns the nodes that are waited for before a task stops, also those without a session: their hosts go
         on as before and may send clients to tasks."""
-        return (each for each in self._peers if self.verdict(each, now_s) not in (Verdict.SUSPECT, Verdict.LOST))
+        return (
+            each
+            for each in self._peers
+            if self.verdict(each, now_s) not in (LivenessVerdict.SUSPECT, LivenessVerdict.LOST)
+        )
 
     def next_in(self, now_s: float) -> float:
         """Returns the seconds until a verdict changes or a silent node is to be probed, unless it is heard."""
@@ -335,15 +339,15 @@ def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> Nod
     return known.turned(NodeState.READY, "", at)
 
 
-def status_due(node: Node, at: datetime, verdict: Verdict, *, present: bool) -> NodeStatus | None:
+def status_due(node: Node, at: datetime, verdict: LivenessVerdict, *, present: bool) -> NodeStatus | None:
     """Returns the status to store for a node; None when the stored one is right. ``present``: it has a session."""
     known = due = node.status
-    if verdict is Verdict.LOST:
+    if verdict is LivenessVerdict.LOST:
         due = known.turned(NodeState.DOWN, SILENT_MESSAGE, at)
-    elif verdict is Verdict.ALIVE and present:
+    elif verdict is LivenessVerdict.ALIVE and present:
         due = status_heard(known, node.description, at)
-    elif verdict is Verdict.SUSPECT and known.state is NodeState.READY:
+    elif verdict is LivenessVerdict.SUSPECT and known.state is NodeState.READY:
         due = known.turned(NodeState.DISCONNECTED, SUSPECT_MESSAGE, at)
-    elif verdict is Verdict.EXITED and known.state is NodeState.READY:
+    elif verdict is LivenessVerdict.EXITED and known.state is NodeState.READY:
         due = known.turned(NodeState.DISCONNECTED, HUNG_UP_MESSAGE, at)
     return due if (due.state, due.engineless) != (known.state, known.engineless) else None

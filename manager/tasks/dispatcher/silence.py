@@ -15,7 +15,7 @@ from pyswarm.common.runtime.tcp_probe import TcpProbeResult
 from pyswarm.common.types import Node, NodeState, NodeStatus, timestamp
 from pyswarm.manager.consensus.state import MAX_CHANGES, Store, Transaction
 from pyswarm.manager.nodes.nat import public_addr
-from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, Verdict, status_due
+from pyswarm.manager.tasks.dispatcher.liveness import ADMISSION_GRACE_S, Liveness, LivenessVerdict, status_due
 from pyswarm.manager.tasks.dispatcher.session import AgentSession
 
 log = get_logger("dispatcher")
@@ -115,9 +115,11 @@ class SilenceWatch:
                 # Its host may have been lost between its certificate and its first session.
                 self._liveness.expect(node.id, now_s, self._period_s(), ADMISSION_GRACE_S)
         verdicts = self._liveness.verdicts(now_s)
-        lost = {node_id for node_id, verdict in verdicts.items() if verdict is Verdict.LOST}
+        lost = {node_id for node_id, verdict in verdicts.items() if verdict is LivenessVerdict.LOST}
         if overdue := {
-            each for each, verdict in verdicts.items() if verdict in (Verdict.SUSPECT, Verdict.UNDECIDED)
+            each
+            for each, verdict in verdicts.items()
+            if verdict in (LivenessVerdict.SUSPECT, LivenessVerdict.UNDECIDED)
         }:
             # Such a primary's writes are frozen until it is heard, so waiting for it would keep nothing running.
             lost |= overdue.intersection(self._lost_primaries())
@@ -140,7 +142,7 @@ class SilenceWatch:
         answered, refused = result is not TcpProbeResult.UNREACHABLE, result is TcpProbeResult.REFUSED
         now_s = self._clock.monotonic()
         self._liveness.end_probe(node_id, now_s, is_manager=is_manager, answered=answered, refused=refused)
-        if self._liveness.verdict(node_id, now_s) is not Verdict.ALIVE:
+        if self._liveness.verdict(node_id, now_s) is not LivenessVerdict.ALIVE:
             self.check()
 
     async def _settle_states(self, now_s: float) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from datetime import datetime
 
 from pyswarm.common.docker.image import with_tag
-from pyswarm.common.docker.image_needs import Need, spared
+from pyswarm.common.docker.image_needs import NeededImage, spared
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ImageInfo, timestamp
@@ -21,7 +21,7 @@ REMOVING_S = 60.0
 LIST_TIMEOUT_S = 20.0
 
 
-def needs_in(view: View, now: datetime) -> Iterator[Need]:
+def needs_in(view: View, now: datetime) -> Iterator[NeededImage]:
     """The images without a registry's digest that services have, or would go back to if their update failed or
     their project was rolled back."""
     for service in view.services.values():
@@ -31,17 +31,19 @@ def needs_in(view: View, now: datetime) -> Iterator[Need]:
             specs.append(service.previous_spec)
         for spec in specs:
             if "@" not in spec.image:
-                yield Need(service.spec.name, with_tag(spec.image), spec.pyswarm.image_key)
+                yield NeededImage(service.spec.name, with_tag(spec.image), spec.pyswarm.image_key)
     # By the key alone, as the name may be that of a later build.
-    yield from (Need(spec.name, "", spec.pyswarm.image_key) for spec in filter(is_local, protected_specs(view)))
+    yield from (
+        NeededImage(spec.name, "", spec.pyswarm.image_key) for spec in filter(is_local, protected_specs(view))
+    )
 
 
-def reserves_in(view: View) -> Iterator[Need]:
+def reserves_in(view: View) -> Iterator[NeededImage]:
     """The registries' images of which managers keep a copy. One that was pruned would be pulled again."""
     for spec in filter(
         needs_reserve, (*(service.spec for service in view.services.values()), *protected_specs(view))
     ):
-        yield from (Need(spec.name, name, "") for name in needed_as(spec.image, ""))
+        yield from (NeededImage(spec.name, name, "") for name in needed_as(spec.image, ""))
 
 
 class ImageNeeds:
@@ -69,7 +71,7 @@ class ImageNeeds:
         view = self._store.view
         managers = {node.id for node in view.nodes.managers()}
 
-        def counts(need: Need, holder: str) -> bool:
+        def counts(need: NeededImage, holder: str) -> bool:
             # Without a key, the swarm passes on only the images of managers.
             return bool(need.key) or holder in managers
 

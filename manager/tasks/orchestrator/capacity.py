@@ -7,7 +7,7 @@ from pyswarm.common.types import Node, Service, Task
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 
-class Capacity:
+class ServiceCapacity:
     """How many more tasks of a service the nodes take. ``left`` is None if the service has no maximum per node. It
     is below 0 if some wanted tasks cannot be placed."""
 
@@ -36,11 +36,11 @@ class Capacity:
 
 def count_room(
     service: Service, fitness: Fitness, nodes: Mapping[str, Node], wanted: Iterable[Task], created: int
-) -> Capacity:
+) -> ServiceCapacity:
     """``nodes`` are all nodes, ``wanted`` the service's tasks that go on, ``created`` the number of new ones."""
     limit = service.spec.task_template.placement.max_replicas
     if not limit or service.spec.mode.is_global:
-        return Capacity()
+        return ServiceCapacity()
     taken = Counter(task.node_id for task in wanted if not task.status.state.ended)
     free = sum(max(limit - taken[node.id], 0) for node in nodes.values() if fitness.is_open(node))
-    return Capacity(free - taken[""] - created)
+    return ServiceCapacity(free - taken[""] - created)

@@ -16,7 +16,7 @@ NOT_MOVED: Final = "the move was given up"
 PLACEMENT_TIMEOUT_S = 10.0
 
 
-class Move(NamedTuple):
+class SlotMove(NamedTuple):
     """Two tasks of one slot."""
 
     old: Task
@@ -29,10 +29,10 @@ class Move(NamedTuple):
         return service.spec.pyswarm.progress_deadline_ns / SECOND_NS or None
 
 
-def move_among(wanted: Sequence[Task]) -> Move | None:
+def move_among(wanted: Sequence[Task]) -> SlotMove | None:
     """The move of which a slot's wanted tasks consist."""
     for new in wanted if len(wanted) == 2 else ():
         for old in wanted:
             if new.reason == MADE_BY_REBALANCE and new.replaces == old.id:
-                return Move(old, new)
+                return SlotMove(old, new)
     return None

@@ -11,7 +11,7 @@ from pyswarm.common.types import Task
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.plan_replicated import is_calm
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, Slot, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot, steps_of
 from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 
 
@@ -41,7 +41,7 @@ def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iter
     return Plan(steps_of(planning.service, slots), planning.wake_at_s, calm=True)
 
 
-def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
+def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
     """The slots of a job's present run, for all nodes; ``former`` are the tasks of earlier runs."""
     slots = _slots(planning, tasks, planning.nodes, former)
     for slot in slots:
@@ -51,7 +51,7 @@ def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequen
 
 def _slots(
     planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str], former: Sequence[Task] = ()
-) -> list[Slot]:
+) -> list[PlannedSlot]:
     """The slots of these nodes and of those that have tasks, with a new task wherever one is missing."""
     members: dict[str, list[Task]] = {node_id: [] for node_id in node_ids}
     for task in tasks:
@@ -61,7 +61,7 @@ def _slots(
         earlier.setdefault(task.node_id, []).append(task)
     slots = []
     for node_id in sorted(members):
-        slot = Slot(planning, 0, members[node_id], node_id=node_id, former=earlier.get(node_id, ()))
+        slot = PlannedSlot(planning, 0, members[node_id], node_id=node_id, former=earlier.get(node_id, ()))
         if slot.is_open and not slot.alive and not slot.done:
             slot.create(act.NODE_FITS)
         slots.append(slot)

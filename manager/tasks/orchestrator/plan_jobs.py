@@ -11,7 +11,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan, Step
 from pyswarm.manager.tasks.orchestrator.plan_global import plan_global_job
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, Slot, grouped, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot, grouped, steps_of
 
 
 def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
@@ -38,17 +38,17 @@ def run_steps(planning: PlanContext, present: Sequence[Task], former: Sequence[T
     return steps_of(planning.service, plan_slots(planning, present, former))
 
 
-def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[Slot]:
+def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
     spec = planning.service.spec
     earlier = grouped(former)
-    slots: dict[int, Slot] = {}
+    slots: dict[int, PlannedSlot] = {}
     #: Most slots of a job with many completions are here, and need no decision.
     completed: set[int] = set()
     for number, members in grouped(tasks).items():
         if len(members) == 1 and members[0].status.state is TaskState.COMPLETE:
             completed.add(number)
         else:
-            slots[number] = Slot(planning, number, members, former=earlier.get(number, ()))
+            slots[number] = PlannedSlot(planning, number, members, former=earlier.get(number, ()))
     active = sum(1 for slot in slots.values() if slot.wanted or slot.created is not None)
     over = len(completed) + sum(1 for slot in slots.values() if slot.done or slot.settled)
     missing = min(spec.max_concurrent - active, spec.completions - over - active)
@@ -59,7 +59,7 @@ def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequen
             continue
         slot = slots.get(number)
         if slot is None:
-            slot = slots[number] = Slot(planning, number, former=earlier.get(number, ()))
+            slot = slots[number] = PlannedSlot(planning, number, former=earlier.get(number, ()))
         if not slot.alive and not slot.done:
             slot.create(act.SCALE)
             missing -= 1

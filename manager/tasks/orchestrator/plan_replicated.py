@@ -15,7 +15,7 @@ from pyswarm.manager.tasks.orchestrator.capacity import count_room
 from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, patience_s
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED, move_among
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of, is_active
-from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, Slot, grouped, steps_of
+from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, PlannedSlot, grouped, steps_of
 from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclude, hand_over, plan_update
 
 
@@ -23,7 +23,7 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
     """The steps that bring the service closer to its spec; none when it is as it should be."""
     service = planning.service
     failure = begin_update(planning, tasks)
-    slots = {number: Slot(planning, number, members) for number, members in grouped(tasks).items()}
+    slots = {number: PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()}
     alive = [slot for slot in slots.values() if slot.alive]
     if len(alive) > service.spec.replicas:
         for slot in _to_remove(alive, len(alive) - service.spec.replicas):
@@ -46,7 +46,7 @@ def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None
     """The plan for some slots of a calm service; ``tasks`` are all their tasks. Returns None if the whole service
     has to be planned."""
     begin_update(planning, tasks)
-    slots = [Slot(planning, number, members) for number, members in grouped(tasks).items()]
+    slots = [PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()]
     if not all(slot.alive for slot in slots) or not is_calm(planning, slots):
         return None
     for slot in slots:
@@ -54,14 +54,14 @@ def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None
     return Plan(steps_of(planning.service, slots), planning.wake_at_s, calm=True)
 
 
-def is_calm(planning: PlanContext, slots: Sequence[Slot]) -> bool:
+def is_calm(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool:
     """No update is under way or due, nothing waits for other services, and no task waits to leave its node."""
     if planning.waits_for or is_active(planning.service):
         return False
     return not any(slot.is_dirty() or slot.leaving or slot.successor or move_among(slot.wanted) for slot in slots)
 
 
-def _finish_move(planning: PlanContext, slot: Slot) -> None:
+def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
     """Stops the old task of a move once the new one runs, or the new one if it is outdated or late."""
     if (move := move_among(slot.wanted)) is None:
         return
@@ -75,7 +75,7 @@ def _finish_move(planning: PlanContext, slot: Slot) -> None:
         planning.wake_at(due_s)
 
 
-def _make_room(planning: PlanContext, slots: Sequence[Slot]) -> None:
+def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     """Counts the room on the nodes. If there is too little for new tasks to run beside those that they replace,
     some old tasks end first, as the new ones would wait for ever."""
     # A successor needs no room of its own, as it can take that of the task that it replaces.
@@ -87,7 +87,7 @@ def _make_room(planning: PlanContext, slots: Sequence[Slot]) -> None:
             planning.room.give()
 
 
-def _leave_drained(planning: PlanContext, slots: Sequence[Slot]) -> None:
+def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     """Starts replacements for tasks on nodes that are drained start-first, as many at once as the service's
     updates replace."""
     for slot in slots:
@@ -102,7 +102,7 @@ def _leave_drained(planning: PlanContext, slots: Sequence[Slot]) -> None:
         slot.create(act.NODE_DRAINED)
 
 
-def _limit_wait(planning: PlanContext, slot: Slot) -> None:
+def _limit_wait(planning: PlanContext, slot: PlannedSlot) -> None:
     """Stops a task on a drained node if its replacement does not start."""
     for old in list(slot.leaving):
         for new in [task for task in slot.wanted if task not in slot.leaving][:1]:
@@ -114,7 +114,7 @@ def _limit_wait(planning: PlanContext, slot: Slot) -> None:
                 planning.wake_at(due_s if new.is_placed else min(due_s, planning.now_s + POLL_S))
 
 
-def _fill(planning: PlanContext, slots: dict[int, Slot], missing: int) -> None:
+def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) -> None:
     """Creates tasks in the lowest free slots. Where a former task still stops, the new one waits for it. The
     slots of a service that was stopped come first, as they have its data."""
     stopped = (act.SERVICE_STOPPED, act.SERVICE_STARTED)
@@ -127,17 +127,17 @@ def _fill(planning: PlanContext, slots: dict[int, Slot], missing: int) -> None:
         number += 1
         slot = slots.get(number)
         if slot is None:
-            slot = slots[number] = Slot(planning, number)
+            slot = slots[number] = PlannedSlot(planning, number)
         if not slot.alive:
             slot.create(act.SCALE)
             missing -= 1
 
 
-def _to_remove(alive: Sequence[Slot], excess: int) -> list[Slot]:
+def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
     """Picks the slots to remove: those without a node first, then those on the nodes with the most of them; of
     these the ones that do not run yet, then the highest numbers."""
     copies: Counter[str] = Counter()
-    ranked: list[tuple[bool, int, bool, int, Slot]] = []
+    ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
     for slot in sorted(alive, key=lambda s: (not s.is_running, s.number)):
         node_id = _node_of(slot)
         copies[node_id] += 1
@@ -146,7 +146,7 @@ def _to_remove(alive: Sequence[Slot], excess: int) -> list[Slot]:
     return [entry[4] for entry in ranked[:excess]]
 
 
-def _node_of(slot: Slot) -> str:
+def _node_of(slot: PlannedSlot) -> str:
     placed = [t for t in slot.wanted if t.is_placed]
     running = [t for t in placed if t.status.state is TaskState.RUNNING]
     return (running or placed)[0].node_id if placed else ""

@@ -20,7 +20,7 @@ from pyswarm.manager.consensus.state.taskhistory import told_to_end_at
 from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import drain
-from pyswarm.manager.tasks.orchestrator.capacity import Capacity
+from pyswarm.manager.tasks.orchestrator.capacity import ServiceCapacity
 from pyswarm.manager.tasks.orchestrator.details import changes_of, end_of, times
 from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -70,7 +70,7 @@ class PlanContext:
         self.waits_for = waits_for if is_gated(service) else ""
         self.paused = False
         #: How many tasks may run beside those that they replace.
-        self.room = Capacity()
+        self.room = ServiceCapacity()
         self.wake_at_s: float | None = None
 
     def wake_at(self, at_s: float) -> None:
@@ -127,7 +127,7 @@ class PlanContext:
         return at.timestamp() if at <= timestamp(self.now_s) else self.leading_since_s
 
 
-class Slot:
+class PlannedSlot:
     """A slot, and what the plan does to it.
 
     ``tasks`` are all tasks on record, oldest first. ``wanted`` are those that go on once ``actions`` are carried
@@ -493,7 +493,7 @@ def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:
     return found
 
 
-def steps_of(service: Service, slots: Iterable[Slot]) -> tuple[act.Step, ...]:
+def steps_of(service: Service, slots: Iterable[PlannedSlot]) -> tuple[act.Step, ...]:
     """One step for each slot that has actions."""
     ordered = sorted((slot for slot in slots if slot.actions), key=lambda s: s.order)
     return tuple(act.Step(service, tuple(slot.actions)) for slot in ordered)

@@ -16,7 +16,7 @@ from pyswarm.manager.consensus.state.taskhistory import held_for, takes_room
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import changes_of, ended_unasked
-from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, Slot
+from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSlot
 from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_crash
 
 StatusAction = act.SetUpdateStatus | act.RollBack
@@ -68,7 +68,9 @@ def _failed(planning: PlanContext, task: Task) -> bool:
     return ended_unasked(task) and _made_by_update(planning, task)
 
 
-def plan_update(planning: PlanContext, slots: Sequence[Slot], closed: Sequence[Slot] = ()) -> StatusAction | None:
+def plan_update(
+    planning: PlanContext, slots: Sequence[PlannedSlot], closed: Sequence[PlannedSlot] = ()
+) -> StatusAction | None:
     """Adds to the slots what the update does now; returns the update's new status, None if it stays. ``closed``
     are slots that it must not touch; tasks that it started there before still count as under way."""
     service = planning.service
@@ -137,7 +139,7 @@ def _needs_host_port(planning: PlanContext) -> bool:
     return any(p.publish_mode == "host" and p.published_port for p in planning.service.endpoint.ports)
 
 
-def _replace(planning: PlanContext, slot: Slot, *, start_first: bool) -> None:
+def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> None:
     """Ends the slot's tasks and makes a new one. With ``start_first`` one running task goes on until the new one
     runs, and otherwise until it is prepared. A second one, which an overtaken update started, is ended."""
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
@@ -151,7 +153,7 @@ def _replace(planning: PlanContext, slot: Slot, *, start_first: bool) -> None:
     slot.create(act.UPDATE, detail=detail, replaces=kept[0].id if kept and not start_first else "")
 
 
-def hand_over(planning: PlanContext, slots: Sequence[Slot]) -> None:
+def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     """Stops running tasks whose successors are prepared, or starts those beside them. An image can take minutes to
     arrive, so the update may have been paused since it made them, or other slots may have become empty."""
     waiting = [slot for slot in slots if slot.successor is not None]
@@ -168,7 +170,7 @@ def hand_over(planning: PlanContext, slots: Sequence[Slot]) -> None:
             capacity -= 1
 
 
-def _starts_first(planning: PlanContext, slot: Slot) -> bool:
+def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
     """Chooses the order where the user has not. Only when the successor is prepared is it known whether it has
     room of its own, and what its image exposes."""
     service, successor = planning.service, slot.successor
@@ -178,12 +180,12 @@ def _starts_first(planning: PlanContext, slot: Slot) -> bool:
     return not any(map(why_exclusive, (successor, *slot.wanted)))
 
 
-def _is_awaited(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
+def _is_awaited(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Whether the update waits for the task of a slot in which none runs."""
     return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
-def _in_progress(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
+def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Whether the slot counts towards the update's parallelism: its new task does not run yet, or has run for less
     than the delay. This includes replacements of tasks that were lost or failed, so that the update does not empty
     more slots while others are empty."""
@@ -205,7 +207,7 @@ def _in_progress(planning: PlanContext, slot: Slot, config: UpdateConfig) -> boo
     return False
 
 
-def _was_judged(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
+def _was_judged(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Whether the slot's task failed early and the update went on nevertheless. Then it does not wait for the next
     attempt, which may fail as well. A restarted task without any record before it counts as such an attempt."""
     wanted = {task.id for task in slot.wanted}
@@ -215,7 +217,7 @@ def _was_judged(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool
     return any(task.reason == act.RESTART for task in slot.wanted)
 
 
-def _has_held(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig) -> bool:
+def _has_held(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
     """Whether every slot that the update touched runs, the last one for the monitor period. A slot whose task
     failed is not waited for if the update goes on nevertheless, as it may restart for ever."""
     latest_s = 0.0
@@ -237,7 +239,7 @@ def _has_held(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig
     return True
 
 
-def _is_given_up(planning: PlanContext, slot: Slot, config: UpdateConfig) -> bool:
+def _is_given_up(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Whether a task of this slot failed and the update tolerates failures. A restarted task counts too, as the
     record of the failed one may be deleted by now."""
     may_fail = config.failure_action == "continue" or config.max_failure_ratio > 0
@@ -247,7 +249,7 @@ def _is_given_up(planning: PlanContext, slot: Slot, config: UpdateConfig) -> boo
     )
 
 
-def _late(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig) -> str:
+def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
     """The message of an update that made no progress within its deadline; empty while there is time left.
 
     Progress is taken from the store: the update began, what it depends on was there, it made a task, or a task of
@@ -278,7 +280,7 @@ def _late(planning: PlanContext, slots: Sequence[Slot], config: UpdateConfig) ->
     return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_obstacle(planning, (first, *waiting))}"
 
 
-def _obstacle(planning: PlanContext, waiting: Iterable[Slot]) -> str:
+def _obstacle(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
     """The first task that does not come up, and its error."""
     for slot in waiting:
         for task in _made_and_wanted(planning, slot):
@@ -288,11 +290,11 @@ def _obstacle(planning: PlanContext, waiting: Iterable[Slot]) -> str:
     return ""
 
 
-def _is_updated(planning: PlanContext, slot: Slot) -> bool:
+def _is_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
     return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
 
 
-def _made_and_wanted(planning: PlanContext, slot: Slot) -> Iterator[Task]:
+def _made_and_wanted(planning: PlanContext, slot: PlannedSlot) -> Iterator[Task]:
     return (task for task in slot.wanted if _made_by_update(planning, task))
 
 

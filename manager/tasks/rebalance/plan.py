@@ -14,7 +14,7 @@ from pyswarm.common.types import Task
 from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import generic_of
 from pyswarm.manager.tasks.scheduler.spread import levels_of, value_of
 
@@ -22,7 +22,7 @@ from pyswarm.manager.tasks.scheduler.spread import levels_of, value_of
 MIN_DIFFERENCE = 2
 
 
-def plan_moves(movable: Iterable[Task], snapshot: Snapshot) -> Iterator[TaskMove | None]:
+def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskMove | None]:
     """The moves in their order, each counted in the snapshot at once. Yields None in between, so that the caller
     can let others run."""
     on_node: dict[str, list[Task]] = {}
@@ -52,7 +52,11 @@ def _uneven_pairs(idlest_first: list[NodeLoad]) -> Iterator[tuple[NodeLoad, Node
 
 
 def _best_task(
-    tasks: Iterable[Task], source: NodeLoad, target: NodeLoad, snapshot: Snapshot, filters: dict[str, NodeFilters]
+    tasks: Iterable[Task],
+    source: NodeLoad,
+    target: NodeLoad,
+    snapshot: SchedulerSnapshot,
+    filters: dict[str, NodeFilters],
 ) -> Task | None:
     """Of the tasks that may go to the target, one of the service whose spread gains most."""
     first_of = {task.service_id: task for task in reversed(list(tasks))}
@@ -67,7 +71,7 @@ def _best_task(
     return None
 
 
-def _keeps_spread(task: Task, source: NodeLoad, target: NodeLoad, snapshot: Snapshot) -> bool:
+def _keeps_spread(task: Task, source: NodeLoad, target: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
     """Whether the tasks stay at least as evenly spread over each label of the service's preferences."""
     levels, cluster = levels_of(task.spec.placement), snapshot.cluster
     for depth in range(1, len(levels) + 1):
@@ -84,7 +88,7 @@ def _branch(load: NodeLoad, levels: Iterable[str]) -> tuple[str, ...]:
     return tuple(value_of(load, level) for level in levels)
 
 
-def _count_move(task: Task, target: NodeLoad, snapshot: Snapshot) -> Task:
+def _count_move(task: Task, target: NodeLoad, snapshot: SchedulerSnapshot) -> Task:
     moved = replace(task, node_id=target.id, generic_resources=target.claim(generic_of(task.spec)))
     snapshot.cluster.unplace(task.id, task.node_id)
     snapshot.cluster.place(moved, target.id)

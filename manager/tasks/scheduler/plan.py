@@ -42,7 +42,7 @@ _HAS_DATA = "the data of its volumes is on this node"
 _HAS_PORTS = "clients expect its ports on this node"
 
 
-class Snapshot:
+class SchedulerSnapshot:
     """What the scheduler knows of the cluster. Planning counts each task that it places, so that the next decision
     takes it into account."""
 
@@ -153,7 +153,9 @@ def is_waiting(task: Task) -> bool:
     )
 
 
-def plan_placements(waiting: Iterable[Task], snapshot: Snapshot, now_s: float) -> Iterator[TaskPlacement | None]:
+def plan_placements(
+    waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float
+) -> Iterator[TaskPlacement | None]:
     """The placements that change something, each counted in the snapshot at once.
 
     Yields None for a task that was looked at and does not change. So there is the work for one task between any
@@ -183,7 +185,7 @@ def plan_placements(waiting: Iterable[Task], snapshot: Snapshot, now_s: float) -
         yield from _place_alike(tasks, snapshot, now_s)
 
 
-def _turn(task: Task, snapshot: Snapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
+def _turn(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
     """Groups go first, each in one piece, so that no other task takes the room that was counted for them. Those
     that have a node cannot go elsewhere. Sidecars come after their owners."""
     group = snapshot.groups.group_of(task)
@@ -196,7 +198,7 @@ def _is_alike(spec: TaskSpec, other: TaskSpec) -> bool:
     return spec is other or spec == other
 
 
-def _confirm(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
+def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     load = snapshot.cluster.loads.get(task.node_id)
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
     filters = NodeFilters(requirements, snapshot.policy)
@@ -207,7 +209,7 @@ def _confirm(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
     return _in_place(task, snapshot) or _held(task, explain({failed: 1} if failed is not None else {}))
 
 
-def _place_alike(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterator[TaskPlacement | None]:
+def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
     requirements = snapshot.requirements_of(tasks[0])
     chooser: Chooser | None = None
     unfit: frozenset[str] = frozenset()
@@ -250,7 +252,7 @@ def _place_alike(tasks: list[Task], snapshot: Snapshot, now_s: float) -> Iterato
         yield _in_place(task, snapshot) or _held(task, err)
 
 
-def _lead_group(task: Task, group: Group, snapshot: Snapshot, now_s: float) -> TaskPlacement | None:
+def _lead_group(task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float) -> TaskPlacement | None:
     """Places the first task of a group."""
 
     def best_first() -> Iterator[NodeLoad]:
@@ -266,7 +268,7 @@ def _lead_group(task: Task, group: Group, snapshot: Snapshot, now_s: float) -> T
     return _follow_data(task, requirements, snapshot, "this node can run all tasks of its group")
 
 
-def _join_owner(task: Task, owner: Task | str, snapshot: Snapshot) -> TaskPlacement | None:
+def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     """Places a sidecar's task beside ``owner``, unless that says why there is none."""
     if isinstance(owner, str):
         return _held(task, owner) if owner else None
@@ -284,7 +286,7 @@ def _join_owner(task: Task, owner: Task | str, snapshot: Snapshot) -> TaskPlacem
     return _held(task, f"no suitable node ({'; '.join(filter(None, causes))})")
 
 
-def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: Snapshot) -> bool:
+def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
     """Whether the next task of the sidecar's owner would get another node, which can run their whole group."""
     group = snapshot.groups.group_of(task)
     if group is None or task.node_id:
@@ -297,7 +299,7 @@ def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: Snapshot) -> bool
     return bool(fitting) and load.id not in fitting
 
 
-def _in_place(task: Task, snapshot: Snapshot) -> TaskPlacement | None:
+def _in_place(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     """Places a task on the node of the one that it takes over from, if it fits once that has ended."""
     predecessor = snapshot.cluster.predecessor_of(task)
     load = snapshot.cluster.loads.get(predecessor.node_id) if predecessor is not None else None
@@ -315,7 +317,9 @@ def _held(task: Task, err: str) -> TaskPlacement | None:
     return TaskPlacement(task, err=err) if task.status.err != err else None
 
 
-def _chooser(tasks: list[Task], requirements: TaskRequirements, snapshot: Snapshot, now_s: float) -> Chooser:
+def _chooser(
+    tasks: list[Task], requirements: TaskRequirements, snapshot: SchedulerSnapshot, now_s: float
+) -> Chooser:
     cluster = snapshot.cluster
     avoided = cluster.failures.avoided(tasks[0], now_s)
     levels = levels_of(tasks[0].spec.placement)
@@ -328,7 +332,7 @@ def _chooser(tasks: list[Task], requirements: TaskRequirements, snapshot: Snapsh
 def _follow_data(
     task: Task,
     requirements: TaskRequirements,
-    snapshot: Snapshot,
+    snapshot: SchedulerSnapshot,
     why: str,
 ) -> TaskPlacement | None:
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
@@ -338,7 +342,7 @@ def _follow_data(
 
 
 def _best_of(
-    node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: Snapshot
+    node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> NodeLoad | None:
     filters = NodeFilters(requirements, snapshot.policy)
     loads = snapshot.cluster.loads
@@ -347,7 +351,7 @@ def _best_of(
     return next((loads[rank[-1]] for rank in sorted(ranks) if filters.failed(loads[rank[-1]]) is None), None)
 
 
-def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Snapshot) -> str:
+def _data_reason(task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> str:
     """Where the data is, and what rules that node out besides its state."""
     loads = snapshot.cluster.loads
     reason = snapshot.data_reason(task)
@@ -360,7 +364,7 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Snapshot)
 
 
 def _placed(
-    task: Task, load: NodeLoad, snapshot: Snapshot, requirements: TaskRequirements, why: str
+    task: Task, load: NodeLoad, snapshot: SchedulerSnapshot, requirements: TaskRequirements, why: str
 ) -> TaskPlacement:
     own = load.by_service.get(task.service_id, 0)
     of_service = f"{count_tasks(own)} of the service and " if task.service_id else ""

@@ -27,7 +27,7 @@ from pyswarm.manager.tasks.scheduler.filters import facts_of
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
-from pyswarm.manager.tasks.scheduler.plan import Snapshot, TaskPlacement, is_waiting, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, is_waiting, plan_placements
 
 #: Tasks that are placed together are spread better than one by one, so the scheduler waits this long for more,
 DEBOUNCE_S = 0.05
@@ -46,7 +46,7 @@ class Scheduler(StoreLoop):
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._volumes = VolumeIndex()
-        self._snapshot = Snapshot(ClusterLoad(), volumes=self._volumes)
+        self._snapshot = SchedulerSnapshot(ClusterLoad(), volumes=self._volumes)
         self._waiting: dict[str, Task] = {}
         #: The names of the services whose tasks sidecars waited for in the last plan.
         self._awaited_owners: set[str] = set()
@@ -64,7 +64,7 @@ class Scheduler(StoreLoop):
             lambda volume: remedies(self.store.view, volume),
             lambda node_id: self.store.view.nodes.ref_of(node_id),
         )
-        self._snapshot = Snapshot(
+        self._snapshot = SchedulerSnapshot(
             cluster,
             policy_of(view.cluster),
             self._volumes,
@@ -199,13 +199,13 @@ class Scheduler(StoreLoop):
         return [TaskPlacement(placement.task, err=TOO_LARGE)] if placement.task.status.err != TOO_LARGE else ()
 
 
-async def take_snapshot(view: View, visible: View, slices: Slices) -> Snapshot:
+async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerSnapshot:
     """Rebuilds what the scheduler knows, for explanations that name only what is ``visible``."""
     cluster = ClusterLoad(list(view.nodes.values()))
     for task in list(view.tasks.values()):
         cluster.observe_task(None, task)
         await slices.pause()
-    snapshot = Snapshot(
+    snapshot = SchedulerSnapshot(
         cluster,
         policy_of(view.cluster),
         VolumeIndex(

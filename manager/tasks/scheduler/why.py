@@ -42,7 +42,7 @@ from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.group_filters import GroupFilters
 from pyswarm.manager.tasks.scheduler.group_nodes import name_for, why_incomplete, why_no_node
 from pyswarm.manager.tasks.scheduler.nodes import NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot, is_waiting
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, is_waiting
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements, host_ports
 
 #: How many nodes, values or holders are named at most.
@@ -57,7 +57,7 @@ def waits(task: Task) -> bool:
     return task.is_wanted and not task.status.state.ended and (bool(task.waiting_for) or not task.is_placed)
 
 
-def why_task(task: Task, snapshot: Snapshot) -> TaskDiagnosis:
+def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     """Why a task waits: what it is held for, what it still lacks, or why nodes were ruled out."""
     if task.waiting_for:
         return _simply(task, task.waiting_for)
@@ -85,7 +85,7 @@ def why_task(task: Task, snapshot: Snapshot) -> TaskDiagnosis:
     return replace(_simply(task, text), rejections=rejections)
 
 
-def _why_group(task: Task, group: Group, snapshot: Snapshot) -> TaskDiagnosis:
+def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     """Why a group whose volumes do not exist yet has no node."""
     if text := why_incomplete(group):
         return _simply(task, text)
@@ -127,7 +127,7 @@ def _simply(task: Task, text: str) -> TaskDiagnosis:
     return TaskDiagnosis(task_id=task.id, name=task.name, since=task.created_at, text=text)
 
 
-def _rejection(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> Rejection:
+def _rejection(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> Rejection:
     requirements = condition.requirements
     ordered = sorted(nodes, key=lambda load: (-_most_free(load, requirements), _name(load.node)))
     if not isinstance(condition, ResourceFilter):
@@ -153,7 +153,7 @@ def _name(node: Node) -> str:
     return node.description.hostname or node.spec.name or node.id
 
 
-def _ref(node: Node, snapshot: Snapshot) -> str:
+def _ref(node: Node, snapshot: SchedulerSnapshot) -> str:
     """Returns what a suggested command calls the node."""
     return node_ref(node, (load.node for load in snapshot.cluster.loads.values()))
 
@@ -166,7 +166,7 @@ def _state(node: Node) -> str:
     )
 
 
-def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     held = [load.node for load in nodes if load.node.spec.availability is not NodeAvailability.ACTIVE]
     if held:
         activate = quoted_command("pyswarm node update --availability active", _ref(held[0], snapshot))
@@ -174,7 +174,7 @@ def _ready_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str
     return "they take tasks again once the managers hear from them"
 
 
-def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"{_name(nodes[0].node)}: {nodes[0].node.description.engine_error}"
 
 
@@ -206,7 +206,7 @@ def _free(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
     return found
 
 
-def _resource_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _resource_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     best, requirements = nodes[0], condition.requirements
     free, total, name = best.free, best.node.description.resources, _name(best.node)
     steps: list[str] = []
@@ -240,14 +240,14 @@ def _cpus(nano_cpus: int) -> str:
     return f"{max(nano_cpus, 0) / _CPU:g}"
 
 
-def _plugin_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
+def _plugin_hint(condition: Filter, _: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     requirements = condition.requirements
     needed = [*(f"volume driver {name}" for name in requirements.volume_drivers)]
     needed += [f"log driver {requirements.log_driver}"] if requirements.log_driver else []
     return f"install what they lack of {', '.join(needed)}"
 
 
-def _constraint_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _constraint_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     assert isinstance(condition, ConstraintFilter)  # noqa: S101 - its own hint
     if condition.constraints is None:
         return "this release cannot read the constraints"
@@ -258,12 +258,12 @@ def _constraint_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sna
     return f"'{worst.text}' keeps out {count(failing[worst])}; existing values of {worst.key}: {known}"
 
 
-def _platform_hint(_: Filter, __: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _platform_hint(_: Filter, __: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     platforms = (load.node.description.platform for load in snapshot.cluster.loads.values())
     return f"existing platforms: {_list(sorted({f'{p.os}/{p.architecture}' for p in platforms}))}"
 
 
-def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     requirements = condition.requirements
     own: list[Task] = []
     others: list[str] = []
@@ -282,13 +282,15 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Snap
     return "; ".join([itself, *([_list(others)] if others else [])])
 
 
-def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: Snapshot) -> Task | None:
+def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> Task | None:
     """The task that publishes one of the wanted ports on the node."""
     tasks = (task for task in snapshot.cluster.tasks_on(load.node.id) if not task.status.state.ended)
     return next((task for task in tasks if set(host_ports(task)) & set(requirements.host_ports)), None)
 
 
-def _held_by(load: NodeLoad, task: Task | None, requirements: TaskRequirements, snapshot: Snapshot) -> str:
+def _held_by(
+    load: NodeLoad, task: Task | None, requirements: TaskRequirements, snapshot: SchedulerSnapshot
+) -> str:
     if task is not None:
         protocol, port = next(key for key in host_ports(task) if key in requirements.host_ports)
         name = task.name if snapshot.visible is None or task.id in snapshot.visible else "another stack"
@@ -297,11 +299,11 @@ def _held_by(load: NodeLoad, task: Task | None, requirements: TaskRequirements, 
     return f"{_name(load.node)} itself listens on {' or '.join(busy)}"
 
 
-def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+def _agent_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"upgrade pyswarm on {_list([_name(load.node) for load in nodes])}"
 
 
-def _options_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _options_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     reasons: dict[str, list[str]] = {}
     for load in nodes:
         reason = refusal(condition.requirements.engine, load.node.description)
@@ -309,16 +311,16 @@ def _options_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> 
     return "; ".join(f"{_list(names)}: {reason}" for reason, names in list(reasons.items())[:MAX_NAMED])
 
 
-def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+def _encryption_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"{_name(nodes[0].node)}: {why_no_wireguard(nodes[0].node)}"
 
 
-def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _max_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     most = condition.requirements.max_replicas
     return f"{count(len(nodes))} with at most {most} each are full: raise --replicas-max-per-node or add nodes"
 
 
-def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     loads = snapshot.cluster.loads
     held = [loads[node_id].node for node_id in sorted(condition.requirements.data_nodes or ()) if node_id in loads]
     if not held and condition.requirements.data_nodes:
@@ -328,26 +330,26 @@ def _volumes_hint(condition: Filter, _: Sequence[NodeLoad], snapshot: Snapshot) 
     return f"the data is on {_list([f'{_name(node)} ({_state(node)})' for node in held])}"
 
 
-def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _file_system_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     assert isinstance(condition, FileSystemFilter)  # noqa: S101 - its own hint
     return f"install the package {condition.packages} on {_list([_name(load.node) for load in nodes])}"
 
 
-def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: Snapshot) -> str:
+def _outdated_hint(_: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> str:
     adopt = quoted_command("pyswarm volume adopt", on_host(_ref(nodes[0].node, snapshot), "/PATH"))
     return f"use what a node has there with {adopt}"
 
 
-def _share_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _share_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     shares = _list([f"{share} at {path}" for path, share in condition.requirements.shares])
     return f"mount {shares} on {_list([_name(load.node) for load in nodes])}"
 
 
-def _drbd_hint(_: Filter, nodes: Sequence[NodeLoad], __: Snapshot) -> str:
+def _drbd_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     return f"{_name(nodes[0].node)}: {why_no_synchronous_volumes(nodes[0].node)}"
 
 
-def _volume_space_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot) -> str:
+def _volume_space_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSnapshot) -> str:
     needed = sum(volume.size_bytes for volume in condition.requirements.new_volumes)
     free, name = max((max(load.free_for_volumes() or 0, 0), _name(load.node)) for load in nodes)
     return (
@@ -356,7 +358,7 @@ def _volume_space_hint(condition: Filter, nodes: Sequence[NodeLoad], _: Snapshot
     )
 
 
-def _policy_hint(condition: Filter, _: Sequence[NodeLoad], __: Snapshot) -> str:
+def _policy_hint(condition: Filter, _: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     assert isinstance(condition, PolicyFilter)  # noqa: S101 - its own hint
     if condition.forbidden:
         return f"{quoted_command('pyswarm swarm update', option('--allow', condition.forbidden[0]))} allows it"
@@ -368,7 +370,7 @@ def _list(texts: Sequence[str]) -> str:
     return ", ".join(texts[:MAX_NAMED]) + (f" and {more} more" if more > 0 else "")
 
 
-_HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], Snapshot], str]] = {
+_HINTS: dict[type[Filter], Callable[[Filter, Sequence[NodeLoad], SchedulerSnapshot], str]] = {
     ReadyFilter: _ready_hint,
     EngineFilter: _engine_hint,
     ResourceFilter: _resource_hint,

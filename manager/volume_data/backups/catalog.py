@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
 
-from pyswarm.common.backupstores.requests import Request
+from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import NotLeader, OutcomeUnknown, PyswarmError, Unavailable
@@ -18,7 +18,7 @@ from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, View
 from pyswarm.manager.resources.volume_records.copies import newest_copy
 from pyswarm.manager.volume_data.backups import records, rejoin
-from pyswarm.manager.volume_data.backups.inventory import Inventory, Send
+from pyswarm.manager.volume_data.backups.inventory import Send, StoreInventory
 from pyswarm.manager.volume_data.backups.records import Place
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
@@ -47,7 +47,7 @@ class _Target:
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
         self._clock = clock
         self._send = send
-        self.inventory = Inventory(place, store, clock, self._request)
+        self.inventory = StoreInventory(place, store, clock, self._request)
         self.tasks = TaskGroupOwner("backup-catalog")
         self.is_due = asyncio.Event()
         self.was_tried = False
@@ -64,7 +64,7 @@ class _Target:
         is_silent = self._asked_s is not None and self._clock.monotonic() - self._asked_s >= SILENT_TIMEOUT_S
         return not self.was_tried and not is_silent
 
-    async def _request(self, repository: Repository, request: Request, body: bytes) -> bytes:
+    async def _request(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
         self._asked_s = self._clock.monotonic()
         try:
             return await self._send(repository, request, body)

@@ -21,7 +21,7 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     BackupSpec,
-    Snapshot,
+    ResticSnapshot,
     Survey,
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
@@ -132,7 +132,7 @@ def begin(
     return _begin(tx, [volume], replace(data, store_name=store_name or data.store_name))
 
 
-def begin_set(tx: Transaction, members: Sequence[sets.Member], max_pause_s: float) -> Operation:
+def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float) -> Operation:
     """Starts the scheduled backups of volumes of one node. One that fails holds up no other."""
     first, *others = (
         replace(_data_for_member(tx, member, max_pause_s), survey=member.survey if member.is_default else None)
@@ -142,7 +142,7 @@ def begin_set(tx: Transaction, members: Sequence[sets.Member], max_pause_s: floa
 
 
 def begin_for_project(
-    tx: Transaction, members: Sequence[sets.Member], max_pause_s: float, store_name: str, about: OperationSpec
+    tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float, store_name: str, about: OperationSpec
 ) -> Operation:
     """Starts the backups of volumes of one node, which are captured all or not at all. From then on the
     operation's result has their IDs. ``about`` has the labels, and says whether a deployment follows."""
@@ -166,7 +166,7 @@ def begin_for_project(
     return steps.begin(tx, spec, data, _PREPARING)
 
 
-def _data_for_member(tx: Transaction, member: sets.Member, max_pause_s: float) -> _Data:
+def _data_for_member(tx: Transaction, member: sets.SetMember, max_pause_s: float) -> _Data:
     return replace(
         _data_for(tx, member.volume, max_pause_s),
         member_survey=member.survey,
@@ -334,7 +334,7 @@ def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
 
 def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
     if not data.reports_pause:
-        result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
+        result = BackupResult(snapshot=steps.decoded(answer, ResticSnapshot))
     else:
         result = steps.decoded(answer, BackupResult)
         if data.survey is not None:
@@ -360,7 +360,7 @@ def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetRe
     for each in members:
         if (own := result.made.get(each.spec.name)) is not None:
             before, is_default = tx.view.volumes.find(each.volume_id), each.survey is not None
-            member = sets.Member(before, each.member_survey or Survey(), is_default)
+            member = sets.SetMember(before, each.member_survey or Survey(), is_default)
             if (volume := sets.after_pause(member, data.max_pause_s, own)) != before:
                 tx.update(volume)
             if own.snapshot is None:
@@ -406,7 +406,7 @@ def _set_recorded(
     return steps.advanced(op, _RECORDING, waiting, result=ids, is_committed=True)
 
 
-def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
+def _warnings(result: BackupResult, snapshot: ResticSnapshot) -> Iterator[str]:
     if result.altered_count:
         yield (
             f"restic alters what is not UTF-8, so {result.altered_count} link(s) or attribute name(s) will not be "
@@ -417,7 +417,7 @@ def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
 
 
 def _record(
-    tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot, backup_set: dict[str, datetime]
+    tx: Transaction, op: Operation, data: _Data, snapshot: ResticSnapshot, backup_set: dict[str, datetime]
 ) -> Backup:
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):

@@ -25,7 +25,7 @@ PART_BYTES, MAX_PARTS = 256 * 1024**2, 32
 _IDLE_FACTOR = 9
 
 
-class Check(NamedTuple):
+class BackupCheck(NamedTuple):
     """Reads all of ``backup`` or, with a number of ``parts``, the next part of its repository."""
 
     backup: Backup
@@ -82,7 +82,7 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
     return data.backup or (good[-1] if good else None)
 
 
-def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Check | None:
+def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> BackupCheck | None:
     """What to verify now. The swarm runs one at a time: suspect and doubted backups first, the newest before the
     others."""
     latest = attempts(view)
@@ -99,7 +99,7 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ch
     ]
     suspects = [b for backups in idle for b in backups if b.state is BackupState.SUSPECT or b.id in doubted_ids]
     if suspects:
-        return Check(max(suspects, key=lambda backup: backup.made_at))
+        return BackupCheck(max(suspects, key=lambda backup: backup.made_at))
     if any(now < op.updated_at + _rest_after(op) for op in latest.values()):
         return None
     due = [each for backups in idle for each in _routine_checks(backups) if each[0] <= now]
@@ -116,15 +116,17 @@ def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
     return now < attempt.updated_at + RETRY_AFTER
 
 
-def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, Check]]:
+def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, BackupCheck]]:
     """The checks of one repository, each with the time at which it is due."""
     if any(backup.is_repository_damaged for backup in backups):
         # restic's check would only find the known damage again.
         good = (backup for backup in backups if backup.is_good)
-        return [((each.checked_at or each.created_at) + MAX_PARTS * CHECK_EVERY, Check(each)) for each in good]
+        return [
+            ((each.checked_at or each.created_at) + MAX_PARTS * CHECK_EVERY, BackupCheck(each)) for each in good
+        ]
     checked = [backup.checked_at + CHECK_EVERY for backup in backups if backup.checked_at is not None]
     due_at = max(checked, default=backups[0].made_at + FIRST_CHECK_AFTER)
-    return [(due_at, Check(backups[-1], _parts(backups)))]
+    return [(due_at, BackupCheck(backups[-1], _parts(backups)))]
 
 
 def _parts(backups: Sequence[Backup]) -> int:

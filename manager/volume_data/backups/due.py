@@ -65,12 +65,12 @@ class Start(NamedTuple):
 class SetStart(NamedTuple):
     """A set to begin."""
 
-    members: list[sets.Member]
+    members: list[sets.SetMember]
     max_pause_s: float
 
 
 @dataclass
-class Plan:
+class BackupPlan:
     """What to do now. ``next_at`` is when the next volume will be due."""
 
     #: By node.
@@ -110,9 +110,9 @@ class _Scheduled(NamedTuple):
         return self.size_bytes > MAX_DEFAULT_BACKUP_BYTES
 
     @property
-    def need(self) -> room.Need:
+    def need(self) -> room.NeededRoom:
         """The room that its next backup needs."""
-        return room.Need(self.volume, self.size_bytes, self.previous)
+        return room.NeededRoom(self.volume, self.size_bytes, self.previous)
 
 
 def plan_backups(
@@ -122,7 +122,7 @@ def plan_backups(
     slow: Set[str] = frozenset(),
     *,
     makes_sets: bool = True,
-) -> Plan:
+) -> BackupPlan:
     """Returns what to do now. ``surveyed`` is by the volumes' IDs, and ``slow`` has the IDs of the volumes whose
     survey is running and takes long."""
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
@@ -130,7 +130,7 @@ def plan_backups(
     for together in _divided(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
         if locked.isdisjoint(member.volume.id for member in together):
             turns.append(_without_large(_turn(view, together, now), slow))
-    plan = Plan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
+    plan = BackupPlan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
     busy, busy_with_small = _busy_nodes(view)
     for turn in sorted(turns, key=_rank):
         first, start = turn[0], _next_start(view, turn, now, plan)
@@ -140,7 +140,7 @@ def plan_backups(
     return plan
 
 
-def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.Need]:
+def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.NeededRoom]:
     """Returns the measured first backups that have not begun, and the default backups that have found no room."""
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     needs = []
@@ -203,7 +203,9 @@ def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
     return [quick[0]._replace(due_at=turn[0].due_at), *quick[1:]]
 
 
-def _next_start(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) -> Start | SetStart | None:
+def _next_start(
+    view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
+) -> Start | SetStart | None:
     """Returns the backup that a turn needs, or None if it needs none or cannot begin yet. The surveys and updates
     that have to come first go into the plan."""
     first = turn[0]
@@ -240,7 +242,7 @@ def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Sc
     return [each for each in by_time if is_slow_due or not sets.is_slow(each.volume)]
 
 
-def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) -> list[sets.Member]:
+def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -> list[sets.SetMember]:
     """The volumes with their surveys, if any needs a backup and all can have one. All else goes into the plan."""
     first, volumes = turn[0], [each.volume for each in turn]
     found = [member.surveyed for member in turn if member.surveyed is not None]
@@ -254,7 +256,7 @@ def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) 
     members, updates = [], []
     for each, (_, survey, _) in zip(turn, found, strict=True):
         unchanged = each.latest if each.latest is not None and _is_unchanged(view, each.latest, survey) else None
-        members.append(sets.Member(each.volume, survey, each.is_default, unchanged))
+        members.append(sets.SetMember(each.volume, survey, each.is_default, unchanged))
         if each.is_default and unchanged is None:
             updates.append(defaults.after_survey(view, each.volume, survey.size_bytes, each.previous))
         else:
@@ -274,7 +276,7 @@ def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Plan) 
     return members if is_possible and updates == volumes else []
 
 
-def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.Member]) -> Start | SetStart:
+def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]) -> Start | SetStart:
     first = members[0]
     copied = [each for each in members if each.unchanged is None and not each.volume.settings.size_bytes]
     has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)

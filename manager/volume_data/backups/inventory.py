@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from pyswarm.common.backupstores.keys import swarm_id
 from pyswarm.common.backupstores.record_files import MAX_RECORD_BYTES, decode_record, encode_record, record_name
-from pyswarm.common.backupstores.requests import Request, listed_names
+from pyswarm.common.backupstores.requests import StoreRequest, listed_names
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.errors import FailedPrecondition, NotFound, Unavailable
@@ -26,13 +26,13 @@ from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
 log = get_logger("backups")
 
 #: Carries out a request in a repository, with all rights.
-Send = Callable[[Repository, Request, bytes], Awaitable[bytes]]
+Send = Callable[[Repository, StoreRequest, bytes], Awaitable[bytes]]
 
 #: A store that lists more files which are no records is not read further.
 MAX_INVALID_RECORDS = 1000
 
 
-class Inventory:
+class StoreInventory:
     """One S3 store or node's disk. Its methods raise the store's errors, and may be repeated."""
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
@@ -55,7 +55,7 @@ class Inventory:
         known = self.backups()
         newest = {b.id: self._as_here(b) for b in sorted(files.values(), key=reconcile.recency)}
         snapshots = await self._snapshots({backup.repository for backup in (*known, *newest.values())})
-        contents = reconcile.Contents(newest if keeps_records else None, snapshots)
+        contents = reconcile.StoreContents(newest if keeps_records else None, snapshots)
         changes = reconcile.changes(self._store.view, known, contents, timestamp(self._clock.now()))
         for start in range(0, len(changes), MAX_CHANGES):
             batch = changes[start : start + MAX_CHANGES]
@@ -74,10 +74,10 @@ class Inventory:
             return
         key, wanted = recovery_key_of(self._store.view), self._wanted()
         for name in wanted.keys() - self._names:
-            await self._ask_records(Request("put", "records", name), encode_record(key, wanted[name]))
+            await self._ask_records(StoreRequest("put", "records", name), encode_record(key, wanted[name]))
             self._names.add(name)
         for name in self._names - wanted.keys():
-            await self._ask_records(Request("delete", "records", name))
+            await self._ask_records(StoreRequest("delete", "records", name))
             self._names.remove(name)
 
     def _keeps_records(self) -> bool:
@@ -91,7 +91,7 @@ class Inventory:
     def _as_here(self, backup: Backup) -> Backup:
         return replace(backup, repository=replace(backup.repository, **self._place._asdict()))
 
-    async def _ask_records(self, request: Request, body: bytes = b"") -> bytes:
+    async def _ask_records(self, request: StoreRequest, body: bytes = b"") -> bytes:
         swarm = swarm_id(recovery_key_of(self._store.view))
         return await self._send(Repository(volume_id=swarm, **self._place._asdict()), request, body)
 
@@ -101,12 +101,12 @@ class Inventory:
         key, wanted = recovery_key_of(self._store.view), self._wanted()
         newest = {b.repository: b.id for b in sorted(wanted.values(), key=lambda backup: backup.made_at)}
         files, invalid = {}, 0
-        for name in listed_names(await self._ask_records(Request("list", "records"))):
+        for name in listed_names(await self._ask_records(StoreRequest("list", "records"))):
             record = wanted.get(name)
             if record is None or newest[record.repository] == record.id:
                 record = None
                 with suppress(NotFound):
-                    content = await self._ask_records(Request("get", "records", name, 0, MAX_RECORD_BYTES))
+                    content = await self._ask_records(StoreRequest("get", "records", name, 0, MAX_RECORD_BYTES))
                     record = decode_record(key, content)
             if record is not None and record_name(key, record) == name:
                 files[name] = record
@@ -117,10 +117,10 @@ class Inventory:
     async def _snapshots(self, repositories: Iterable[Repository]) -> dict[Repository, set[str]]:
         found = {}
         for repository in repositories:
-            names = listed_names(await self._send(repository, Request("list", "snapshots"), b""))
+            names = listed_names(await self._send(repository, StoreRequest("list", "snapshots"), b""))
             with suppress(NotFound):
                 if not names:
-                    await self._send(repository, Request("size", "config"), b"")
+                    await self._send(repository, StoreRequest("size", "config"), b"")
                 found[repository] = names
         return found
 
@@ -138,7 +138,7 @@ class Inventory:
 
     async def _has_snapshot(self, backup: Backup) -> bool:
         """For backups of release 0.3 that have no record yet. A snapshot's ID is the SHA-256 of its file."""
-        request = Request("get", "snapshots", backup.snapshot.id)
+        request = StoreRequest("get", "snapshots", backup.snapshot.id)
         try:
             content = await self._send(self._as_here(backup).repository, request, b"")
         except NotFound:

@@ -18,7 +18,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S
 from pyswarm.manager.resources.volume_records.successors import backed_up_successors, continue_as
 from pyswarm.manager.volume_data.backups import create, defaults, prune, records, retention, schedule
-from pyswarm.manager.volume_data.backups.due import Plan, SetStart, plan_backups
+from pyswarm.manager.volume_data.backups.due import BackupPlan, SetStart, plan_backups
 from pyswarm.manager.volume_data.backups.eviction import evict, evicted_backups
 from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
@@ -145,7 +145,7 @@ class BackupLoop(StoreLoop):
         self._removed_uids.clear()
         self._offset_s, self._followed_at = offset_s, timestamp(now_s)
 
-    def _plan(self, view: View, now: datetime) -> Plan:
+    def _plan(self, view: View, now: datetime) -> BackupPlan:
         makes_sets = self.store.can_store(features.BACKUP_SETS)
         return plan_backups(view, now, self._surveys.found, self._surveys.slow, makes_sets=makes_sets)
 

@@ -16,7 +16,7 @@ from pyswarm.manager.volume_data.backups import damage
 
 
 @dataclass(frozen=True)
-class Contents:
+class StoreContents:
     """What a store has. ``records`` are the authentic ones by their backups' IDs, or None in a store that keeps
     none. ``snapshots`` has the IDs in each repository that exists."""
 
@@ -28,25 +28,25 @@ class Contents:
         return backup.snapshot.id in self.snapshots.get(backup.repository, ())
 
 
-class Change(NamedTuple):
+class CatalogChange(NamedTuple):
     """A backup as it was known and as it is to be. None is one that the managers do not have."""
 
     old: Backup | None
     new: Backup | None
 
 
-def changes(view: View, known: Sequence[Backup], contents: Contents, now: datetime) -> list[Change]:
+def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: datetime) -> list[CatalogChange]:
     """``known`` are the store's backups from before it was read, as later ones may be absent from ``contents``."""
     can_mark, known_ids = damage.is_supported(view), {backup.id for backup in known}
-    updates = (Change(backup, _updated(backup, contents, now, can_mark=can_mark)) for backup in known)
+    updates = (CatalogChange(backup, _updated(backup, contents, now, can_mark=can_mark)) for backup in known)
     unknown = (b for b in (contents.records or {}).values() if b.id not in known_ids and b.id not in view.backups)
     return [
         *(change for change in updates if change.old != change.new),
-        *(Change(None, backup) for backup in unknown if contents.has(backup)),
+        *(CatalogChange(None, backup) for backup in unknown if contents.has(backup)),
     ]
 
 
-def _updated(backup: Backup, contents: Contents, now: datetime, *, can_mark: bool) -> Backup | None:
+def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark: bool) -> Backup | None:
     record = (contents.records or {}).get(backup.id)
     if record is not None:
         backup = _merged(backup, record, now)
@@ -82,7 +82,7 @@ def recency(backup: Backup) -> tuple[bool, datetime]:
     return backup.is_removed, backup.checked_at or EPOCH
 
 
-def carry_out(tx: Transaction, change: Change) -> bool:
+def carry_out(tx: Transaction, change: CatalogChange) -> bool:
     """Returns False if the backup has changed meanwhile."""
     old, new = change
     if old is None:

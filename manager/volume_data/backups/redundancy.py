@@ -41,7 +41,7 @@ def lock_of(volume_id: str, node_id: str = "") -> str:
     return f"copy/{volume_id}/{node_id}"
 
 
-def due_batch(view: View, now: datetime, needs: Sequence[room.Need]) -> Batch | None:
+def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Batch | None:
     """Returns what to copy now. The swarm runs one copy at a time, and lets drains and all else go first. The
     copy leaves room for the backups in ``needs``."""
     running = unfinished(view)

@@ -44,12 +44,17 @@ from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.path_targets import making_room
 from pyswarm.manager.volume_data.operations.replicas import replica_order
-from pyswarm.manager.volume_data.operations.restorability import PathReports, Refusal, room_for, why_not_restorable
+from pyswarm.manager.volume_data.operations.restorability import (
+    PathReports,
+    RestoreRefusal,
+    room_for,
+    why_not_restorable,
+)
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes, name_of_node, require_open
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.proto import jobs as actions
-from pyswarm.proto.jobs import Action
+from pyswarm.proto.jobs import JobKind
 
 PREPARING: Final = "checking the volume"
 RESTORING: Final = "restoring beside the volume"
@@ -82,7 +87,7 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     is_standby_last_copy: bool = False
 
 
-class Plan(NamedTuple):
+class ReplacementPlan(NamedTuple):
     """A replacement that nothing is known to stand in the way of."""
 
     volume: Volume
@@ -103,7 +108,7 @@ def plan(
     *,
     reserved_bytes: int = 0,
     shared: Node | None = None,
-) -> Plan:
+) -> ReplacementPlan:
     """Returns how the volume gets the data of ``source``. Raises FailedPrecondition.
 
     ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the volume's group.
@@ -120,15 +125,15 @@ def plan(
             f"another node has a newer copy of volume {name}: run "
             f"{quoted_command('pyswarm volume failover', volume_ref(view, volume))} first"
         )
-    planned = Plan(volume, source, node, name)
+    planned = ReplacementPlan(volume, source, node, name)
     if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
-        planned = Plan(volume, source, node, info.real_path, info.mount_point == info.real_path)
+        planned = ReplacementPlan(volume, source, node, info.real_path, info.mount_point == info.real_path)
     if isinstance(source, Volume):
         _require_swappable(view, planned, source)
     return planned
 
 
-def begin(tx: Transaction, planned: Plan) -> Operation:
+def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
     """Starts a replacement."""
     volume, source, node, location, is_mount_point = planned
     name = volume.spec.name
@@ -201,7 +206,7 @@ def _node_for(
     which its tasks can run."""
     name, hostname = volume.spec.name, hostname_of(view, volume)
 
-    def refusal_of(node: Node) -> Refusal | None:
+    def refusal_of(node: Node) -> RestoreRefusal | None:
         steps.require_upgraded(node, features.REPLACED_VOLUMES)
         if not is_path(name):
             return None
@@ -253,7 +258,7 @@ def _require_free(view: View, name: str, node_id: str) -> None:
         raise FailedPrecondition(f"{name_of_node(view, node_id)} has a volume {name} of its own")
 
 
-def _require_swappable(view: View, planned: Plan, other: Volume) -> None:
+def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
     volume, node = planned.volume, planned.node
     ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
     if other.spec.name == volume.spec.name:
@@ -310,7 +315,7 @@ def _volume(view: View, data: _Data) -> Volume:
     return volume
 
 
-def _order(data: _Data, action: Action[Swap, Any]) -> Order:
+def _order(data: _Data, action: JobKind[Swap, Any]) -> Order:
     return Order.of(data.node_id, action, data.swap)
 
 
@@ -475,7 +480,7 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
             )
         return following
 
-    action: Action[ReplicaOrder, Any] = (
+    action: JobKind[ReplicaOrder, Any] = (
         actions.RELEASE_REPLICA if data.is_standby_last_copy else actions.DROP_REPLICA
     )
     return Run(

@@ -27,7 +27,7 @@ from pyswarm.manager.volume_data.backupstores.choice import choose_repository, f
 PRUNED_WITHIN = timedelta(minutes=10)
 
 
-class Need(NamedTuple):
+class NeededRoom(NamedTuple):
     """A backup that needs room. It only adds the changes to a ``previous`` backup."""
 
     volume: Volume
@@ -43,7 +43,7 @@ class _Room(NamedTuple):
     dropped: Sequence[Backup] = ()
 
 
-def copies_to_drop(view: View, needs: Sequence[Need], now: datetime) -> list[Backup]:
+def copies_to_drop(view: View, needs: Sequence[NeededRoom], now: datetime) -> list[Backup]:
     """Returns the second copies that give way to one of these backups, the smallest backup first."""
     for need in sorted(needs, key=lambda need: need.size_bytes):
         if dropped := [backup for room in _rooms_for(view, need, now) for backup in room.dropped]:
@@ -51,12 +51,12 @@ def copies_to_drop(view: View, needs: Sequence[Need], now: datetime) -> list[Bac
     return []
 
 
-def is_being_made(view: View, need: Need, now: datetime) -> bool:
+def is_being_made(view: View, need: NeededRoom, now: datetime) -> bool:
     """Returns whether a backup does not fit yet, but will once second copies are gone."""
     return any(free_bytes(view, room.node_id) <= room.size_bytes for room in _rooms_for(view, need, now))
 
 
-def reserved_bytes(view: View, needs: Sequence[Need], node_id: str, copy_bytes: int, now: datetime) -> int:
+def reserved_bytes(view: View, needs: Sequence[NeededRoom], node_id: str, copy_bytes: int, now: datetime) -> int:
     """Returns how much of a node's disk a new second copy of ``copy_bytes`` has to leave free."""
     backups = records.by_volume(records.existing(view, view.backups.values()))
     reserved = _largest_temporary_copy_bytes(view, node_id, backups)
@@ -98,7 +98,7 @@ def _largest_temporary_copy_bytes(view: View, node_id: str, backups: Mapping[str
 
 
 def _rooms_for(
-    view: View, need: Need, now: datetime, extra_bytes: Mapping[str, int] = MappingProxyType({})
+    view: View, need: NeededRoom, now: datetime, extra_bytes: Mapping[str, int] = MappingProxyType({})
 ) -> list[_Room]:
     """Returns the room for a backup on each node that it needs, or nothing if the backup cannot be made to fit.
     ``extra_bytes`` count as free on their nodes."""
@@ -126,7 +126,7 @@ def _rooms_for(
     return [*rooms, min(targets, key=lambda room: (_size_bytes(room.dropped), room.node_id))]
 
 
-def _room_in_repository(view: View, need: Need, node_id: str) -> _Room:
+def _room_in_repository(view: View, need: NeededRoom, node_id: str) -> _Room:
     """Returns what a backup adds to a node's disk: only the growth, if the node has the previous backup."""
     copies = records.all_copies(view, need.previous) if need.previous is not None else []
     stored_bytes = max(

@@ -23,7 +23,7 @@ MAX_MEMBERS = 64
 Key = tuple[str, datetime]
 
 
-class Member(NamedTuple):
+class SetMember(NamedTuple):
     """A volume of a set that is about to be made."""
 
     volume: Volume
@@ -97,7 +97,7 @@ def is_slow(volume: Volume) -> bool:
     return bool(volume.exceeded_pause.pause_s) and not has_snapshots(volume.settings)
 
 
-def after_pause(member: Member, limit_s: float, result: BackupResult) -> Volume:
+def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volume:
     """The member's volume with what a set's pause of at most ``limit_s`` has shown."""
     volume = member.volume
     if result.snapshot is not None:

@@ -43,7 +43,7 @@ def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
     return steps.begin(tx, spec, data, "reading")
 
 
-def begin_in_background(tx: Transaction, check: damage.Check, leader_id: str) -> Operation:
+def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: str) -> Operation:
     """The operation completes whatever it finds, so its failure means that nothing is known."""
     backup, repository = check.backup, check.backup.repository
     spec = OperationSpec(

@@ -29,7 +29,7 @@ def require_store(view: View, name: str) -> BackupStore:
     raise NotFound(f"backup store {excerpt(name)} not found: 'pyswarm backup store ls' lists the stores")
 
 
-class Choice(NamedTuple):
+class StoreChoice(NamedTuple):
     """Where a backup goes. Without room it is still the best place, as a backup may be smaller than its files."""
 
     repository: Repository
@@ -44,7 +44,7 @@ def choose_repository(
     store_name: str = "",
     previous: Backup | None = None,
     size_bytes: int = 0,
-) -> Choice:
+) -> StoreChoice:
     """Where the next backup of a volume of that size goes. Raises NotFound for an unknown ``store_name``.
 
     Without a name it is the first S3 store, or else the disk of another manager, of another node, or of the
@@ -52,7 +52,7 @@ def choose_repository(
     """
     stores = (require_store(view, store_name),) if store_name else stores_of(view).stores
     if stores:
-        return Choice(Repository(store=stores[0].name, volume_id=volume_id))
+        return StoreChoice(Repository(store=stores[0].name, volume_id=volume_id))
     stored_bytes = {}
     if previous is not None:
         copies = (b for b in view.backups.values() if b.original_id == previous.original_id and b.is_good)
@@ -72,12 +72,12 @@ def choose_repository(
         )
 
     if (best := min(other_hosts(view, volume_node_id), key=rank, default=None)) is not None:
-        return Choice(Repository(node_id=best.id, volume_id=volume_id), has_room(best.id))
+        return StoreChoice(Repository(node_id=best.id, volume_id=volume_id), has_room(best.id))
     warning = (
         "the backup is on the same host as the volume, and is lost with it: no other node can keep it. "
         "Add a node, or a store with 'pyswarm backup store add'"
     )
-    return Choice(Repository(node_id=volume_node_id, volume_id=volume_id), has_room(volume_node_id), warning)
+    return StoreChoice(Repository(node_id=volume_node_id, volume_id=volume_id), has_room(volume_node_id), warning)
 
 
 def free_bytes(view: View, node_id: str) -> float:

@@ -18,7 +18,7 @@ from pyswarm.common.backupstores.requests import (
     RELAY_SERVICE,
     DiskRequest,
     RelayRequest,
-    Request,
+    StoreRequest,
     authorize,
     execute,
     read_file,
@@ -108,14 +108,14 @@ class RepositoryRelay:
     ) -> AbstractAsyncContextManager[ServedRepository]:
         """Serves a repository to a restic that this manager runs itself."""
 
-        async def send(request: Request, body: bytes) -> bytes:
+        async def send(request: StoreRequest, body: bytes) -> bytes:
             authorize(request, access)
             return await self._execute(repository, access, request, body)
 
         password = repository_password(recovery_key_of(self._store.view), repository.volume_id)
         return serve_repository(send, password, self._clock)
 
-    async def send(self, repository: Repository, request: Request, body: bytes) -> bytes:
+    async def send(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
         """Carries out a request of this manager itself, which may also use the records of backups."""
         repository = replace(repository, volume_id=repository.directory, generation=0)
         return await self._execute(repository, RepositoryAccess.DELETE, request, body)
@@ -139,7 +139,7 @@ class RepositoryRelay:
             raise Unavailable(f"a file of the backup has made no progress for {STALL_TIMEOUT_S:g} s") from exc
 
     async def _execute(
-        self, repository: Repository, access: RepositoryAccess, request: Request, body: bytes
+        self, repository: Repository, access: RepositoryAccess, request: StoreRequest, body: bytes
     ) -> bytes:
         if not repository.store:
             return await self._execute_on_disk(repository, access, request, body)
@@ -152,7 +152,7 @@ class RepositoryRelay:
         return await self._buckets.run(store, work)
 
     async def _execute_on_disk(
-        self, repository: Repository, access: RepositoryAccess, request: Request, body: bytes
+        self, repository: Repository, access: RepositoryAccess, request: StoreRequest, body: bytes
     ) -> bytes:
         node = self._store.view.nodes.get(repository.node_id)
         if node is None:

@@ -25,7 +25,7 @@ _ACTIONS = {
 }
 
 
-def _order(data: ConversionData, action: actions.Action[VolumeConversion, None]) -> Order:
+def _order(data: ConversionData, action: actions.JobKind[VolumeConversion, None]) -> Order:
     settings = data.settings
     body = VolumeConversion(name=data.name, size_bytes=settings.size_bytes, file_system=settings.file_system)
     return Order.of(data.node_id, action, body)

@@ -28,7 +28,7 @@ from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
-from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
 from pyswarm.proto import jobs as actions
 
 KIND = "failover"
@@ -61,7 +61,7 @@ def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
         target=target.description.hostname,
         source_is_up=not is_gone(view, volume.node_id),
         volumes=tuple(_described(each, now) for each in volumes),
-        obstacle=Capacity(view, [target]).obstacle(group, target.id),
+        obstacle=TargetCapacity(view, [target]).obstacle(group, target.id),
         token=token_of(volume, target.id, [each.id for each in volumes if has_current_standby(each)]),
     )
 

@@ -7,7 +7,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.errors import FailedPrecondition, NotLeader, PyswarmError, Unavailable, error_from_code
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.text import one_line
-from pyswarm.common.types.operation import JobOrder, JobStatus, StreamEnd
+from pyswarm.common.types.operation import JobOrder, NodeJobStatus, StreamEnd
 from pyswarm.manager.consensus.state import Store, View
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.volume_data.operations.numbering import NUMBERS_PER_ERA, counted_number, number_of_release_0_5
@@ -24,7 +24,7 @@ _MAX_ERROR_CHARS = 400
 _MAX_SKIPPED_ERAS = 1000
 
 #: Gets a job's position among the orders, its status, and what is waited for if its node does not answer.
-OnStatus = Callable[[int, JobStatus, str], None]
+OnStatus = Callable[[int, NodeJobStatus, str], None]
 
 
 class JobRunner:
@@ -92,7 +92,7 @@ class JobRunner:
     async def _follow(
         self, order: Order, key: str, sequence: int, position: int, on_status: OnStatus, unreachable_s: float
     ) -> bytes:
-        status, heard_s, name = JobStatus(), self._clock.monotonic(), order.node_id
+        status, heard_s, name = NodeJobStatus(), self._clock.monotonic(), order.node_id
         while not status.ended:
             node = self._store.view.nodes.get(order.node_id)
             if node is None:

@@ -13,7 +13,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner, until_first_end
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.types import Task, timestamp
-from pyswarm.common.types.operation import JobStatus, Operation, OperationState, Progress
+from pyswarm.common.types.operation import NodeJobStatus, Operation, OperationProgress, OperationState
 from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.tasks.orchestrator.actions import OF_ITS_VOLUME
@@ -44,27 +44,27 @@ class StepProgress:
     """
 
     def __init__(self, waits_for: str = "") -> None:
-        self._jobs: dict[int, JobStatus] = {}
+        self._jobs: dict[int, NodeJobStatus] = {}
         self._waits_for = {-1: waits_for}
         self._samples: deque[tuple[float, int]] = deque()
 
-    def note(self, position: int, status: JobStatus, waits_for: str, now_s: float) -> None:
+    def note(self, position: int, status: NodeJobStatus, waits_for: str, now_s: float) -> None:
         """Takes in what is known of one of the step's jobs."""
         self._jobs[position], self._waits_for[position] = status, waits_for
         self._samples.append((now_s, max(job.done_bytes for job in self._jobs.values())))
         while len(self._samples) > 2 and now_s - self._samples[1][0] >= RATE_WINDOW_S:
             self._samples.popleft()
 
-    def shown(self) -> Progress:
+    def shown(self) -> OperationProgress:
         """What users are told."""
         waits_for = next(filter(None, self._waits_for.values()), "")
         if not self._samples:
-            return Progress(waits_for=waits_for)
+            return OperationProgress(waits_for=waits_for)
         (first_s, first_bytes), (last_s, done_bytes) = self._samples[0], self._samples[-1]
         total_bytes = max(job.total_bytes for job in self._jobs.values())
         # The jobs of a step answer at nearly the same moment, which says nothing about a rate.
         rate = max(done_bytes - first_bytes, 0) / (last_s - first_s) if last_s - first_s >= 0.5 else 0
-        return Progress(
+        return OperationProgress(
             done_bytes=done_bytes,
             total_bytes=max(total_bytes, done_bytes) if total_bytes else 0,
             bytes_per_second=round(rate),
@@ -97,7 +97,7 @@ class OperationLoop(StoreLoop):
             registry=collectors,
         )
 
-    def progress(self, operation_id: str) -> Progress:
+    def progress(self, operation_id: str) -> OperationProgress:
         """How far the operation's present step is."""
         return self._progress.get(operation_id, StepProgress()).shown()
 

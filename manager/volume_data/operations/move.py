@@ -56,7 +56,7 @@ SMALL_ROUND_BYTES = 32 * 2**20
 MAX_ROUNDS = 6
 
 
-class Move(msgspec.Struct, frozen=True, kw_only=True):
+class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
     """What is stored with the operation."""
 
     source_id: str
@@ -101,7 +101,7 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
         parent=parent,
     )
     inner = tuple(name for name in names if is_path(name) and innermost(set(names) - {name}, name))
-    move = Move(
+    move = VolumeMove(
         source_id=volume.node_id,
         target_id=target.id,
         volumes=tuple(_as_asked(each) for each in copied if each.spec.name not in inner),
@@ -130,12 +130,12 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         STARTING: _await_tasks,
         REMOVING: _remove_source,
     }[op.step]
-    return decide(view, op, steps.data_of(op, Move))
+    return decide(view, op, steps.data_of(op, VolumeMove))
 
 
 def cleanup(view: View, op: Operation) -> Sequence[Order]:
     """Removes the copies that no task can mount yet. Unused btrfs copies go with those of standbys."""
-    move = steps.data_of(op, Move)
+    move = steps.data_of(op, VolumeMove)
     has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
     return [_about_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
 
@@ -146,18 +146,18 @@ def needs_another_round(rounds: Sequence[int]) -> bool:
     return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
 
 
-def _about_all(node_id: str, action: actions.Action[actions.MovedVolumes, Any], move: Move) -> Order:
+def _about_all(node_id: str, action: actions.JobKind[actions.MovedVolumes, Any], move: VolumeMove) -> Order:
     return Order.of(node_id, action, move.volumes)
 
 
-def _source(view: View, move: Move, name: str) -> Volume:
+def _source(view: View, move: VolumeMove, name: str) -> Volume:
     volume = view.volumes.get(volume_id(move.source_id, name))
     if volume is None:
         raise FailedPrecondition(f"volume {name} was removed")
     return volume
 
 
-def _catch_up(view: View, op: Operation, move: Move) -> Run | Wait:
+def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         if move.volumes:
             return advanced(op, MEASURING)
@@ -167,7 +167,7 @@ def _catch_up(view: View, op: Operation, move: Move) -> Run | Wait:
     return switchover.wait_until_current(view, volumes, move.target_id, op.created_at) or Run((), then)
 
 
-def _demote(_view: View, op: Operation, move: Move) -> Run:
+def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         volumes = [volume for volume in _unchanged(tx.view, move) if volume.spec.name in move.synchronous]
         if switchover.wait_until_current(tx.view, volumes, move.target_id, op.created_at):
@@ -179,7 +179,7 @@ def _demote(_view: View, op: Operation, move: Move) -> Run:
     return Run((), then)
 
 
-def _await_promotion(view: View, op: Operation, move: Move) -> Run | Wait:
+def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
     ids = [volume_id(move.source_id, name) for name in move.synchronous]
     wait = switchover.wait_until_switched(view, ids)
     if wait is None:
@@ -193,7 +193,7 @@ def _await_promotion(view: View, op: Operation, move: Move) -> Run | Wait:
     return wait
 
 
-def _measure(_view: View, op: Operation, move: Move) -> Run:
+def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         found = result_of(actions.MEASURE_MOVE, results[0])
         if [each.name for each in found] != [each.name for each in move.volumes]:
@@ -223,13 +223,13 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
     return {key: value for key, value in moved.options.items() if key == "size"}
 
 
-def _prepare(view: View, op: Operation, move: Move) -> Run:
+def _prepare(view: View, op: Operation, move: VolumeMove) -> Run:
     return making_room(view, op, move.target_id, move.names) or Run(
         [_about_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
     )
 
 
-def _copy(view: View, op: Operation, move: Move) -> Run:
+def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
     """One volume's part of a round."""
     moved, is_last = move.volumes[move.position], op.step == FINISHING
     orders: Sequence[Order]
@@ -262,7 +262,7 @@ def _copy(view: View, op: Operation, move: Move) -> Run:
     return Run(orders, then)
 
 
-def _unchanged(view: View, move: Move) -> list[Volume]:
+def _unchanged(view: View, move: VolumeMove) -> list[Volume]:
     """The source volumes. Raises FailedPrecondition if their tasks could no longer follow them."""
     volumes = [_source(view, move, name) for name in move.names]
     for volume in volumes:
@@ -276,7 +276,7 @@ def _unchanged(view: View, move: Move) -> list[Volume]:
     return volumes
 
 
-def _install(view: View, op: Operation, move: Move) -> Run:
+def _install(view: View, op: Operation, move: VolumeMove) -> Run:
     """Gives one copy its name. With the last one, the claims move."""
     moved = move.volumes[move.position]
     if moved.file_system == BTRFS:
@@ -311,7 +311,7 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
     move_record(tx, volume, moved)
 
 
-def _await_tasks(view: View, op: Operation, move: Move) -> Run | Wait:
+def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
     copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
     warnings, has_started = [], False
     for slot in sorted({slot for volume in copies if volume is not None for slot in group_of(view, volume).slots}):
@@ -355,7 +355,7 @@ def _why(task: Task) -> str:
     return task.waiting_for or ("" if HELD in task.status.err else task.status.err)
 
 
-def _remove_source(view: View, op: Operation, move: Move) -> Run:
+def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
     source, target = name_of_node(view, move.source_id), name_of_node(view, move.target_id)
     removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
     names = [moved.name for moved in removed.volumes]

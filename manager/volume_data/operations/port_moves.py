@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from pyswarm.common.docker.labels import PORT_HOST_LABEL, STACK_LABEL
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Service, ServiceSpec
-from pyswarm.common.types.host_loss import Problem
+from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
-from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
 
 
 def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
@@ -41,10 +41,10 @@ def new_port_host(
     view: View,
     group: Group,
     old_node_id: str,
-    capacity: Capacity,
+    capacity: TargetCapacity,
     placed: Collection[tuple[Group, str]],
-    check: Callable[[Group, Node], Problem | None] = lambda _group, _node: None,
-) -> Node | Problem:
+    check: Callable[[Group, Node], LossObstacle | None] = lambda _group, _node: None,
+) -> Node | LossObstacle:
     """Returns the node to which a group without volumes can go, or why there is none.
 
     ``placed`` are the other groups that leave the old node, each with the ID of its new one. ``check`` returns a
@@ -68,7 +68,7 @@ def new_port_host(
             return node
         problems.append(problem)
     if not problems:
-        return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
+        return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
     return problems[0]
 
 
@@ -91,7 +91,7 @@ def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
     """Gives the services of a node other port hosts, once its volumes have moved. Returns notes for the user."""
     view, hostname = tx.view, name_of_node(tx.view, node_id)
     groups = labelled_groups(view, Groups(view.services.values(), view.volumes.values()), node_id)
-    capacity = Capacity(view, view.nodes.values())
+    capacity = TargetCapacity(view, view.nodes.values())
     placed = [(group, group.volumes[0].node_id) for group in groups if group.volumes]
     notes = []
     for group in groups:
@@ -99,7 +99,7 @@ def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
             continue
         names = ", ".join(sorted(service.spec.name for service in group.services.values()))
         target = new_port_host(view, group, node_id, capacity, placed)
-        if isinstance(target, Problem):
+        if isinstance(target, LossObstacle):
             notes.append(f"{names} cannot leave {hostname}: {target.cause}; {target.remedy}")
             continue
         capacity.take(group, target.id)
@@ -119,12 +119,12 @@ def _projects_with_port_host(group: Group) -> set[str]:
     return {service.spec.labels.get(STACK_LABEL, "") for service in labelled}
 
 
-def _why_unfit(group: Group, node: Node, capacity: Capacity) -> Problem | None:
+def _why_unfit(group: Group, node: Node, capacity: TargetCapacity) -> LossObstacle | None:
     try:
         require_open(group, node)
     except FailedPrecondition as exc:
         cause, _, remedy = str(exc).partition(": ")
-        return Problem(cause=cause, remedy=remedy)
+        return LossObstacle(cause=cause, remedy=remedy)
     if obstacle := capacity.obstacle(group, node.id):
-        return Problem(cause=obstacle, remedy="make room, or add a host with 'pyswarm node add'")
+        return LossObstacle(cause=obstacle, remedy="make room, or add a host with 'pyswarm node add'")
     return None

@@ -44,7 +44,7 @@ PathReports = Mapping[str, PathInfo]
 _MAX_REASON_CHARS = 400
 
 
-class Refusal(NamedTuple):
+class RestoreRefusal(NamedTuple):
     """Why a path cannot be restored, and what to do. Both are phrases without a full stop."""
 
     cause: str
@@ -59,22 +59,24 @@ class Refusal(NamedTuple):
 
 def why_not_restorable(
     view: View, node: Node, path: str, reports: PathReports, *, size_bytes: int = 0, replaces: bool = False
-) -> Refusal | None:
+) -> RestoreRefusal | None:
     """Returns why the node cannot take ``size_bytes`` of data at the path, or None if it can. ``replaces`` says
     that the user has asked for present data to be replaced."""
     hostname = node.description.hostname or node.id
     ref, info = on_host(hostname, path), reports.get(volume_id(node.id, path))
     record = view.volumes.get(volume_id(node.id, path)) if replaces else None
     if record is not None and (inner := recorded_inside(view, node.id, path)):
-        return Refusal(f"{ref} contains {inner[0].spec.name}, which is kept by itself", "restore to another path")
+        return RestoreRefusal(
+            f"{ref} contains {inner[0].spec.name}, which is kept by itself", "restore to another path"
+        )
     try:
         require_paths(view, node, [path])
     except FailedPrecondition as exc:
         cause, _, remedy = str(exc).rpartition(": ")
-        return Refusal(cause, remedy)
+        return RestoreRefusal(cause, remedy)
     if info is None or info.refusal == NO_ANSWER:
         silent = hostname if info is None else f"the file system of {ref}"
-        return Refusal(
+        return RestoreRefusal(
             f"{silent} has not answered, so it is unknown whether {ref} can be written", "try again", True
         )
     if record is not None:
@@ -84,28 +86,28 @@ def why_not_restorable(
         refusal = _why_not_elsewhere(ref, info, may_have_data=may_have_data)
     if refusal is None and size_bytes > info.free_bytes:
         other_way = "restore to another path" if record is not None else "add a node"
-        return Refusal(
+        return RestoreRefusal(
             f"{ref} has no room for {human_bytes(size_bytes)}", f"free some space there, or {other_way}"
         )
     return refusal
 
 
-def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Refusal | None:
+def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> RestoreRefusal | None:
     if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
-        return Refusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node")
+        return RestoreRefusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node")
     if info.state is PathState.DATA and not may_have_data:
-        return Refusal(f"{ref} has other data", "rename it there, or add a node")
+        return RestoreRefusal(f"{ref} has other data", "rename it there, or add a node")
     return None
 
 
-def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal | None:
+def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> RestoreRefusal | None:
     path = record.spec.name
     ref = on_host(hostname, path)
     adopt = quoted_command("pyswarm volume adopt", ref)
     if not info.left_out and has_changed_link(record, info):
         target = one_line(info.real_path, _MAX_REASON_CHARS)
         before = "had no such link" if record.real_path == path else f"led to {record.real_path}"
-        return Refusal(
+        return RestoreRefusal(
             f"a symbolic link now leads {ref} to {target}, although it {before} when it was recorded",
             f"undo that, or have an admin accept the new target with {adopt}",
         )
@@ -113,18 +115,18 @@ def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> Refusal 
         remedy = "change that, or restore to another path"
         if not info.real_path and not info.left_out and info.state is PathState.DATA:
             remedy = f"upgrade {hostname}, or restore to another path"
-        return Refusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", remedy)
+        return RestoreRefusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", remedy)
     is_linked = info.real_path not in ("", path)
     is_full_mount_point = info.mount_point == path and info.state is PathState.DATA
     if not record.real_path and (is_linked or is_full_mount_point):
         if is_linked:
             remedy = f"upgrade all managers, and have an admin accept its target with {adopt}"
-            return Refusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
-        return Refusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
+            return RestoreRefusal(f"{ref} is behind a symbolic link whose target is not recorded", remedy)
+        return RestoreRefusal(f"{ref} is a mount point", "upgrade all managers, or restore to another path")
     return None
 
 
-def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -> Refusal | None:
+def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -> RestoreRefusal | None:
     """Returns a refusal if a link makes the path contain another path in which services keep data. The node
     cannot tell, as the containers of these services have mounted another name."""
 
@@ -136,14 +138,14 @@ def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -
     for path, other in sorted(paths_on(view, record.node_id).items()):
         if other.id != record.id and other.claims and is_within(location_of(other), location_of(record)):
             forget = quoted_command("pyswarm volume rm", on_host(hostname, path))
-            return Refusal(
+            return RestoreRefusal(
                 f"{on_host(hostname, record.spec.name)} contains {path} by way of a symbolic link",
                 f"restore to another path, or run {forget} if no service needs that path",
             )
     return None
 
 
-def why_backups_are_not_restorable(view: View, record: Volume, reports: PathReports) -> Refusal | None:
+def why_backups_are_not_restorable(view: View, record: Volume, reports: PathReports) -> RestoreRefusal | None:
     """Returns why the newest backup of a recorded path, or its first one, could not be restored in place."""
     node = view.nodes.get(record.node_id)
     newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)

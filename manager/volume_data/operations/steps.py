@@ -16,7 +16,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.types import Node
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Transaction, View
-from pyswarm.proto.jobs import Action, Request, Result
+from pyswarm.proto.jobs import JobKind, Request, Result
 from pyswarm.proto.queries import decode_body, encode_body
 
 T = TypeVar("T")
@@ -39,7 +39,7 @@ class Order(NamedTuple):
     peer: str = ""
 
     @staticmethod
-    def of(node_id: str, action: Action[Request, Any], request: Request, peer: str = "") -> "Order":
+    def of(node_id: str, action: JobKind[Request, Any], request: Request, peer: str = "") -> "Order":
         """The order for one of the jobs in ``proto.jobs``."""
         return Order(node_id, action.name, encode_body(request, action.request), peer)
 
@@ -141,7 +141,7 @@ def data_of(op: Operation, of: type[T]) -> T:
     return decoded(op.data, of)
 
 
-def result_of(action: Action[Any, Result], data: bytes) -> Result:
+def result_of(action: JobKind[Any, Result], data: bytes) -> Result:
     """The result of a job. Raises FailedPrecondition."""
     return decoded(data, action.result)
 

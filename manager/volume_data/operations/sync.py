@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from pyswarm.common.types import Volume
-from pyswarm.common.types.baseline import SyncOrder
+from pyswarm.common.types.baseline import EditOrder
 from pyswarm.common.types.operation import Operation, OperationSpec, StreamEnd
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import Transaction, View
@@ -55,7 +55,7 @@ def cleanup(_view: View, op: Operation) -> Sequence[Order]:
     return [_order(op, actions.DISCARD_EDITS)]
 
 
-def _order(op: Operation, action: actions.Action[SyncOrder, Any]) -> Order:
+def _order(op: Operation, action: actions.JobKind[EditOrder, Any]) -> Order:
     data = steps.data_of(op, _Data)
-    order = SyncOrder(volume=data.name, archive=replace(data.sender, id=op.id))
+    order = EditOrder(volume=data.name, archive=replace(data.sender, id=op.id))
     return Order.of(data.node_id, action, order)

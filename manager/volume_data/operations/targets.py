@@ -21,13 +21,13 @@ from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.group_filters import wanted_tasks
 from pyswarm.manager.tasks.scheduler.group_nodes import GroupNodes
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot, TaskPlacement, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, plan_placements
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of, templated_in
 from pyswarm.manager.volume_data.operations.restorability import require_paths
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 
 
-class Capacity:
+class TargetCapacity:
     """What the scheduler would say about groups and tasks on some nodes."""
 
     def __init__(self, view: View, nodes: Iterable[Node]) -> None:
@@ -36,7 +36,7 @@ class Capacity:
         for node_id in cluster.loads:
             for task in view.tasks.by_node(node_id):
                 cluster.observe_task(None, task)
-        self._snapshot = Snapshot(
+        self._snapshot = SchedulerSnapshot(
             cluster, policy_of(view.cluster), templated=templated_in(view), networks=view.networks.values()
         )
         self._taken: list[tuple[Task, str]] = []
@@ -94,7 +94,7 @@ def candidate_nodes(view: View, lost: Volume) -> list[Node]:
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
     candidates = [n for n in active if not n.status.is_away and (n.id in with_others or not with_others)]
     load = Counter(volume.node_id for volume in view.volumes.values())
-    capacity = Capacity(view, candidates)
+    capacity = TargetCapacity(view, candidates)
 
     def rank(node: Node) -> tuple[bool, bool, int, str]:
         hostname = node.description.hostname
@@ -160,7 +160,7 @@ def require_target(view: View, group: Group, node: Node) -> None:
             raise AlreadyExists(f"{hostname} has a volume {name} already: remove it, or choose another node")
     require_paths(view, node, (volume.spec.name for volume in group.beside_first))
     require_open(group, node)
-    if obstacle := Capacity(view, [node]).obstacle(group, node.id):
+    if obstacle := TargetCapacity(view, [node]).obstacle(group, node.id):
         raise FailedPrecondition(obstacle)
 
 

@@ -199,7 +199,7 @@ def _sets_of(
 
 def _member(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
-) -> sets.Member:
+) -> sets.SetMember:
     """Returns a volume as the member of a set, with the backup that stands for it if it has not changed."""
     volume, latest = candidate.volume, None
     # A user's backup never expires, so no scheduled backup can stand for it.
@@ -209,10 +209,10 @@ def _member(
         latest = max(comparable, key=lambda backup: backup.made_at, default=None)
     survey = Survey(size_bytes=_size_bytes(candidate, measurements) or 0)
     is_limited = request.is_automatic and not volume.settings.backup_every_s
-    return sets.Member(volume, survey, is_limited, latest)
+    return sets.SetMember(volume, survey, is_limited, latest)
 
 
-def _scheduled_pause_s(members: Sequence[sets.Member]) -> float:
+def _scheduled_pause_s(members: Sequence[sets.SetMember]) -> float:
     """Returns the shortest pause that the members' schedules allow. Volumes with snapshots have no such limit, and
     a short pause aligns several of them."""
     plain = [member for member in members if not has_snapshots(member.volume.settings)]

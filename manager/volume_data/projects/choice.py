@@ -12,7 +12,7 @@ from pyswarm.common.types.operation import StreamEnd
 from pyswarm.common.types.project_data import Part, ProjectData, ProjectRestoreRequest
 from pyswarm.common.volumes.names import is_path
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import Copy
+from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records, replacement
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
@@ -24,24 +24,26 @@ from pyswarm.manager.volume_data.recovery.moments import CopyChooser
 OF_OTHER_STACKS = "services of other stacks keep data in it too"
 
 
-class Choice(NamedTuple):
+class RestoreChoice(NamedTuple):
     """``sources`` has the volumes of the plan's parts, each with its backup or its replaced data."""
 
     plan: ProjectData
     sources: list[tuple[Volume, Backup | Volume]]
 
 
-def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()) -> Choice:
+def choose(
+    view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()
+) -> RestoreChoice:
     """Returns what each volume gets, except for those whose data the caller may not touch (``withheld_ids``).
     Raises NotFound if a backup that was asked for cannot be used: the rest would not fit without it."""
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):
-        return Choice(ProjectData(waits_for=running), [])
+        return RestoreChoice(ProjectData(waits_for=running), [])
     readable = (each for each in records.listed(view) if records.is_reachable(view, each.repository))
     backups = records.by_volume(records.distinct(view, (each for each in readable if each.may_be_intact)))
     _require_backups(view, request.backups, (each for own in backups.values() for each in own))
 
-    def copies(volume: Volume) -> list[Copy]:
+    def copies(volume: Volume) -> list[RecoveryCopy]:
         return sorted(_copies(volume, backups.get(volume.uid, ()), request), key=lambda each: each.at)[::-1]
 
     chooser, parts, left_out = CopyChooser(view, copies, is_consistent=True), [], []
@@ -66,12 +68,12 @@ def choose(view: View, project: str, request: ProjectRestoreRequest, withheld_id
                 parts.append(Part(volume=name, backup_id=source.original_id, at=copy.at))
             else:
                 parts.append(Part(volume=name))
-    return Choice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
+    return RestoreChoice(ProjectData(parts=tuple(parts), left_out=tuple(left_out)), sources)
 
 
 def plan_replacements(
     view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
-) -> list[replacement.Plan]:
+) -> list[replacement.ReplacementPlan]:
     """Returns how each volume gets its data. Raises the error of the first one that cannot, as the others would
     not fit without it. The volumes of a group whose node is gone all get the same new node."""
     plans = []
@@ -93,8 +95,8 @@ def plan_replacements(
 
 
 def _on_one_node(
-    view: View, plans: Sequence[replacement.Plan], reports: PathReports, reserved_for: Mapping[str, int]
-) -> list[replacement.Plan]:
+    view: View, plans: Sequence[replacement.ReplacementPlan], reports: PathReports, reserved_for: Mapping[str, int]
+) -> list[replacement.ReplacementPlan]:
     """Returns the plans for the best node that can take all of their volumes, or raises the best node's error."""
     errors = []
     for node in candidate_nodes(view, plans[0].volume):
@@ -110,7 +112,7 @@ def _on_one_node(
     raise errors[0]
 
 
-def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[Copy]:
+def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[RecoveryCopy]:
     """Backups of data that was replaced since count only for somebody who names them, or their time."""
     if request.backups:
         backups = (each for each in backups if each.original_id in request.backups)
@@ -118,7 +120,7 @@ def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRe
         backups = (each for each in backups if each.is_good and each.made_at <= request.at)
     else:
         backups = (b for b in backups if b.is_good and not volume.is_superseded(b.fresh_at, b.original_id))
-    return [Copy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups]
+    return [RecoveryCopy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups]
 
 
 def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -> None:

@@ -50,7 +50,7 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 def begin(
     tx: Transaction,
     project: str,
-    plans: Sequence[replacement.Plan],
+    plans: Sequence[replacement.ReplacementPlan],
     replaced: str,
     *,
     stays_stopped: bool,
@@ -63,7 +63,7 @@ def begin(
     return _begin(tx, spec, state, plans, replaced, _failed_swaps(tx.view, project))
 
 
-def begin_without_project(tx: Transaction, plans: Sequence[replacement.Plan]) -> Operation:
+def begin_without_project(tx: Transaction, plans: Sequence[replacement.ReplacementPlan]) -> Operation:
     """Starts the restore of volumes whose services are in several projects, or in none."""
     stacks = (stack for planned in plans for stack in stacks_in(planned.volume.spec.labels) or {NO_STACK})
     # No project has such a name, because it contains a slash.
@@ -76,7 +76,7 @@ def _begin(
     tx: Transaction,
     spec: OperationSpec,
     state: _State,
-    plans: Sequence[replacement.Plan],
+    plans: Sequence[replacement.ReplacementPlan],
     replaced: str,
     failed: Sequence[Operation],
 ) -> Operation:
@@ -113,7 +113,7 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
 
 
-def _has_got(view: View, planned: replacement.Plan, op: Operation, replaced: str) -> bool:
+def _has_got(view: View, planned: replacement.ReplacementPlan, op: Operation, replaced: str) -> bool:
     """Returns whether the failed restore ``op`` has already given the volume the data that is planned for it."""
     source, last = planned.source, planned.volume.replacement
     if last is None or not op.created_at <= last.at <= op.updated_at:

@@ -11,14 +11,20 @@ from pyswarm.common.docker.recorded_paths import source_of
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Node, NodeAvailability, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.host_loss import GroupPlan, Problem, VolumePlan
+from pyswarm.common.types.host_loss import GroupPlan, LossObstacle, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.sync_status import Condition
 from pyswarm.common.types.volume import Obstacle, RestoreState
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import CURRENT, Copy, copies_of, removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.copies import (
+    CURRENT,
+    RecoveryCopy,
+    copies_of,
+    removal_command,
+    volume_ref,
+)
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, why_left_behind
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.outdated import given_up_on
@@ -34,14 +40,14 @@ from pyswarm.manager.volume_data.operations.restorability import (
 )
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
-from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
 from pyswarm.manager.volume_data.recovery.caches import may_be_cache
 from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
 
 _DAILY = "backup-every=1d backup-max-pause=5m"
 #: Why a node cannot run a group's services, for reasons that the scheduler does not know.
-Check = Callable[[Group, Node], Problem | None]
+Check = Callable[[Group, Node], LossObstacle | None]
 
 
 class GroupPlanner:
@@ -60,7 +66,7 @@ class GroupPlanner:
     ) -> None:
         self._path_infos = path_infos or {}
         self._stray_ids = stray_ids
-        self.capacity = Capacity(view, targets)
+        self.capacity = TargetCapacity(view, targets)
         self.groups = Groups(view.services.values(), view.volumes.values())
         self.chooser = CopyChooser(view, self._readable, is_consistent=is_consistent)
         self._view = view
@@ -112,11 +118,11 @@ class GroupPlanner:
         """The group's volumes whose node is lost."""
         return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
 
-    def copies(self, volume: Volume) -> list[Copy]:
+    def copies(self, volume: Volume) -> list[RecoveryCopy]:
         """The copy from which the volume continues, and then the older ones that can be read."""
         return self.chooser.copies(volume)
 
-    def _readable(self, volume: Volume) -> list[Copy]:
+    def _readable(self, volume: Volume) -> list[RecoveryCopy]:
         return [
             copy
             for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ()))
@@ -144,7 +150,7 @@ class GroupPlanner:
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
         target = self._no_copy(uncopied[0], group, only) if uncopied else self.target(group, lost, only=only)
-        if isinstance(target, Problem):
+        if isinstance(target, LossObstacle):
             return GroupPlan(volumes=volumes, service_ids=service_ids, problem=target)
         self.take(group, lost, target)
         return GroupPlan(
@@ -204,14 +210,14 @@ class GroupPlanner:
             consistent_loss_s=None if consistent is None else _loss_s(consistent, seen_at),
         )
 
-    def _newer_hostname(self, volume: Volume, used: Copy) -> str:
+    def _newer_hostname(self, volume: Volume, used: RecoveryCopy) -> str:
         for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ())):
             node = self._view.nodes.get(copy.node_id)
             if copy.at > used.at and node is not None and node.status.is_away and node.id != volume.node_id:
                 return node.description.hostname
         return ""
 
-    def _no_copy(self, volume: Volume, group: Group, target_id: str) -> Problem:
+    def _no_copy(self, volume: Volume, group: Group, target_id: str) -> LossObstacle:
         view, name = self._view, volume.spec.name
         if copies := self.copies(volume):
             cause = (
@@ -233,9 +239,9 @@ class GroupPlanner:
                 if may_be_cache(volume, group)
                 else f"start empty with {in_quotes(removal_command(view, volume))}"
             )
-            return Problem(cause=cause, remedy=f"bring the host back, or {empty}")
+            return LossObstacle(cause=cause, remedy=f"bring the host back, or {empty}")
         if not self._present_ids:
-            return Problem(
+            return LossObstacle(
                 cause=cause,
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
@@ -244,17 +250,17 @@ class GroupPlanner:
             remedy += f", or give it a schedule with the label {path_label(target, _DAILY)}"
         if may_be_cache(volume, group):
             remedy += f", or let a failover {discard}"
-        return Problem(cause=cause, remedy=remedy)
+        return LossObstacle(cause=cause, remedy=remedy)
 
     def target(
         self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
-    ) -> Node | Problem:
+    ) -> Node | LossObstacle:
         """The node for a group's ``lost`` volumes: that of its other volumes, or one with the lost host's name or
         the fewest volumes. With ``may_wait``, one without room for the tasks is better than none."""
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
             hosts = " and ".join(sorted(name_of_node(self._view, node_id) for node_id in required))
-            return Problem(
+            return LossObstacle(
                 cause=f"its volumes and their standbys are on {hosts}",
                 remedy="move them to one host with 'pyswarm volume move'",
             )
@@ -278,7 +284,7 @@ class GroupPlanner:
                 node.description.hostname,
             ),
         )
-        refusals: list[Problem] = []
+        refusals: list[LossObstacle] = []
         full: list[tuple[Node, str]] = []
         for node in candidates:
             if (refusal := self._refusal(node, group, lost)) is not None:
@@ -289,28 +295,28 @@ class GroupPlanner:
                 return node
         if full:
             remedy = "make room there" if required else "make room, or add a host with 'pyswarm node add'"
-            return full[0][0] if may_wait else Problem(cause=full[0][1], remedy=remedy)
+            return full[0][0] if may_wait else LossObstacle(cause=full[0][1], remedy=remedy)
         if refusals:
             # A node that has not answered may be able, so the obstacle of another one may not matter.
             return next((refusal for refusal in refusals if refusal.is_unknown), refusals[0])
         if required:
-            return Problem(
+            return LossObstacle(
                 cause=f"its group's other data is on {name_of_node(self._view, min(required))}",
                 remedy="choose that node",
             )
-        return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
+        return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
 
     def take(self, group: Group, lost: Sequence[Volume], node: Node) -> None:
         """Counts a group on its new node."""
         self.capacity.take(group, node.id)
         self._placed.setdefault(node.id, []).extend(lost)
 
-    def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> Problem | None:
+    def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> LossObstacle | None:
         hostname = node.description.hostname
         if node.spec.availability is not NodeAvailability.ACTIVE:
             ref = self._view.nodes.ref_of(node.id)
             activate = quoted_command("pyswarm node update --availability active", ref)
-            return Problem(
+            return LossObstacle(
                 cause=f"{hostname} takes no new tasks",
                 remedy=f"run {activate}",
             )
@@ -321,7 +327,7 @@ class GroupPlanner:
             require_open(group, node)
         except FailedPrecondition as exc:
             cause, _, remedy = str(exc).partition(": ")
-            return Problem(cause=cause, remedy=remedy)
+            return LossObstacle(cause=cause, remedy=remedy)
         for volume in waiting:
             if is_path(volume.spec.name):
                 if (problem := self._path_refusal(node, volume, waiting)) is not None:
@@ -329,24 +335,24 @@ class GroupPlanner:
                 continue
             if any(copy.node_id == node.id for copy in volume.outdated):
                 name = volume.spec.name
-                return Problem(
+                return LossObstacle(
                     cause=f"{hostname} still has outdated data in volume {name}",
                     remedy=f"wait until that is renamed to {name}-unsent, or add a node",
                 )
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node(volume):
                 cause = f"{hostname} has a standby of volume {volume.spec.name} that cannot be used"
-                return Problem(cause=cause, remedy="add a node")
+                return LossObstacle(cause=cause, remedy="add a node")
             if self._is_taken(node, volume) or self._has_stray(node, volume):
                 return self._name_in_use(node, volume.spec.name)
             if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
-                return Problem(cause=cause, remedy="remove its mount")
+                return LossObstacle(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
 
-    def _path_refusal(self, node: Node, volume: Volume, waiting: Sequence[Volume]) -> Problem | None:
+    def _path_refusal(self, node: Node, volume: Volume, waiting: Sequence[Volume]) -> LossObstacle | None:
         path = volume.spec.name
         if self._is_taken(node, volume):
             ref = on_host(node.description.hostname, path)
-            return Problem(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
+            return LossObstacle(cause=f"{ref} has other data, which the swarm keeps", remedy="add a node")
         size_bytes = room_for(self._newest_backup(volume), has_other_places=True)
         for other in (*waiting, *self._placed.get(node.id, ())):
             # The free space that the node reports already lacks what a running restore has written.
@@ -356,7 +362,7 @@ class GroupPlanner:
         refusal = why_not_restorable(self._view, node, path, self._path_infos, size_bytes=size_bytes)
         if refusal is None:
             return None
-        return Problem(cause=refusal.cause, remedy=refusal.remedy, is_unknown=refusal.is_unknown)
+        return LossObstacle(cause=refusal.cause, remedy=refusal.remedy, is_unknown=refusal.is_unknown)
 
     def _newest_backup(self, volume: Volume) -> Backup | None:
         return next((copy.backup for copy in self.copies(volume) if copy.backup), None)
@@ -382,20 +388,20 @@ class GroupPlanner:
         is_restored = not volume.settings.is_cache and self._standby_node(volume) != node.id
         return not (is_restored and given_up_on(self._view, node.id, name))
 
-    def _name_in_use(self, node: Node, name: str) -> Problem:
+    def _name_in_use(self, node: Node, name: str) -> LossObstacle:
         """No recovery overwrites or deletes a volume, whatever it has."""
         hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
         is_placed = any(each.spec.name == name for each in self._placed.get(node.id, ()))
         if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
-            return Problem(cause=f"{hostname} has a volume {name} already", remedy="add a node")
+            return LossObstacle(cause=f"{hostname} has a volume {name} already", remedy="add a node")
         ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
-        return Problem(
+        return LossObstacle(
             cause=f"{hostname} has an unused volume {name} already",
             remedy=f"save that with {quoted_command('pyswarm volume backup', ref)} and remove it with "
             f"{quoted_command('pyswarm volume rm', ref)}",
         )
 
-    def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> Problem | None:
+    def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> LossObstacle | None:
         """Only volumes with a size are counted. A standby has its space already."""
         space, hostname = node.description.volume_space, node.description.hostname
         new = Counter[str]()
@@ -405,12 +411,12 @@ class GroupPlanner:
         if space is None or not new:
             return None
         for file_system in sorted(new.keys() - set(space.file_systems)):
-            return Problem(
+            return LossObstacle(
                 cause=f"{hostname} cannot make {file_system} volumes",
                 remedy=f"install {FILE_SYSTEM_PACKAGES[file_system]} there",
             )
         if new.total() > space.free_bytes:
-            return Problem(
+            return LossObstacle(
                 cause=f"{hostname} has too little disk space for its volumes",
                 remedy="free some, or add a host with 'pyswarm node add'",
             )
@@ -427,5 +433,5 @@ def _cache_label(name: str, group: Group) -> str:
     return path_label(_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
 
 
-def _loss_s(copy: Copy, seen_at: datetime) -> int:
+def _loss_s(copy: RecoveryCopy, seen_at: datetime) -> int:
     return max(round((seen_at - copy.at).total_seconds()), 0)

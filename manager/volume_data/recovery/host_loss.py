@@ -18,7 +18,7 @@ from pyswarm.common.nodes.engine_support import needs_of, refusal
 from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Node, Service, Task, TaskState
-from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan
+from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossObstacle, LossOutcome, ServicePlan
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import Group, Slot, left_behind, next_task
@@ -36,7 +36,7 @@ from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
 
-class Facts(NamedTuple):
+class HostLossFacts(NamedTuple):
     """What the store does not have. Whatever is not mentioned is taken to be in order."""
 
     #: By a node's id, the sources of bind mounts and the devices that it lacks.
@@ -84,7 +84,7 @@ class LossPlanner:
         self,
         view: View,
         now: datetime,
-        facts: Facts = Facts(),  # noqa: B008 - immutable
+        facts: HostLossFacts = HostLossFacts(),  # noqa: B008 - immutable
         *,
         is_consistent: bool = False,
     ) -> None:
@@ -149,7 +149,7 @@ class LossPlanner:
         placed = [(other, plan.node_id) for other, plan in zip(others, plans, strict=True)]
         capacity, service_ids = self._planner.capacity, tuple(group.services)
         target = new_port_host(self._view, group, self._lost_id, capacity, placed, self._unfit_for_group)
-        if isinstance(target, Problem):
+        if isinstance(target, LossObstacle):
             return GroupPlan(service_ids=service_ids, problem=target)
         capacity.take(group, target.id)
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
@@ -167,7 +167,7 @@ class LossPlanner:
         removed = group.volumes[0].removed_node
         return removed.last_seen_at if removed is not None else self._now
 
-    def _quorum(self) -> Problem | None:
+    def _quorum(self) -> LossObstacle | None:
         managers = {node.id: node for node in self._view.nodes.managers()}
         away = {each for each in managers if each in self._facts.unreachable or is_gone(self._view, each)}
         left = len(managers.keys() - away - {self._lost_id})
@@ -179,7 +179,7 @@ class LossPlanner:
             else f"{left} of {len(managers)} managers are no majority"
         )
         if away:
-            return Problem(
+            return LossObstacle(
                 cause=cause,
                 remedy=f"bring back {abridged(sorted(name_of_node(self._view, each) for each in away))}",
             )
@@ -190,18 +190,20 @@ class LossPlanner:
             if node.id not in managers and not node.status.is_away
         )
         if len(workers) < needed:
-            return Problem(
+            return LossObstacle(
                 cause=cause, remedy="three managers survive the loss of one: add hosts with 'pyswarm node add'"
             )
-        return Problem(cause=cause, remedy=f"run {quoted_command('pyswarm node promote', *workers[:needed])}")
+        return LossObstacle(cause=cause, remedy=f"run {quoted_command('pyswarm node promote', *workers[:needed])}")
 
-    def _without_quorum(self, plan: ServicePlan, quorum: Problem) -> ServicePlan:
+    def _without_quorum(self, plan: ServicePlan, quorum: LossObstacle) -> ServicePlan:
         """Tasks on other hosts go on without managers, but none is replaced."""
-        if plan.outcome is Outcome.BLOCKED:
+        if plan.outcome is LossOutcome.BLOCKED:
             return plan
-        goes_on = plan.outcome is Outcome.CONTINUES and not plan.volumes and self._elsewhere(plan.service_id)
-        problem = Problem(cause="the swarm would have no quorum", remedy=quorum.remedy)
-        return replace(plan, outcome=plan.outcome if goes_on else Outcome.BLOCKED, hostnames=(), problem=problem)
+        goes_on = plan.outcome is LossOutcome.CONTINUES and not plan.volumes and self._elsewhere(plan.service_id)
+        problem = LossObstacle(cause="the swarm would have no quorum", remedy=quorum.remedy)
+        return replace(
+            plan, outcome=plan.outcome if goes_on else LossOutcome.BLOCKED, hostnames=(), problem=problem
+        )
 
     def _elsewhere(self, service_id: str) -> list[str]:
         """The other hosts on which the service runs."""
@@ -244,7 +246,7 @@ class LossPlanner:
     def _moved(self, service: Service, placements: Sequence[TaskPlacement]) -> ServicePlan:
         targets = [self._target(service, placement) for placement in placements]
         node_ids = [each for each in targets if isinstance(each, str)]
-        problem = next((each for each in targets if isinstance(each, Problem)), None)
+        problem = next((each for each in targets if isinstance(each, LossObstacle)), None)
         hosts = node_ids or (
             self._tried_on(service) if service.spec.mode.is_global else self._elsewhere(service.id)
         )
@@ -253,7 +255,7 @@ class LossPlanner:
         return ServicePlan(
             service_id=service.id,
             name=service.spec.name,
-            outcome=Outcome.CONTINUES if hosts else Outcome.BLOCKED,
+            outcome=LossOutcome.CONTINUES if hosts else LossOutcome.BLOCKED,
             hostnames=tuple(sorted({name_of_node(self._view, node_id) for node_id in hosts})),
             problem=problem,
         )
@@ -263,14 +265,14 @@ class LossPlanner:
         tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
         return [t.node_id for t in tasks if self._remains(t.node_id) and (t.is_placed or not t.status.err)]
 
-    def _nowhere(self, service: Service) -> Problem:
+    def _nowhere(self, service: Service) -> LossObstacle:
         tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
         if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
             restart = quoted_command("pyswarm service update --force", service.spec.name)
-            return Problem(cause="its tasks on other hosts have ended", remedy=f"start them with {restart}")
+            return LossObstacle(cause="its tasks on other hosts have ended", remedy=f"start them with {restart}")
         return self._no_host(service, "it runs on no other host")
 
-    def _target(self, service: Service, placement: TaskPlacement) -> str | Problem:
+    def _target(self, service: Service, placement: TaskPlacement) -> str | LossObstacle:
         if not placement.node_id:
             return self._no_host(service, placement.err)
         if (problem := self._unfit(service, placement.node_id)) is None:
@@ -280,42 +282,46 @@ class LossPlanner:
         able = (each for each in others if self._unfit(service, each) is None)
         return next((each for each in able if self._planner.capacity.fits(placement.task, each)), problem)
 
-    def _no_host(self, service: Service, cause: str) -> Problem:
+    def _no_host(self, service: Service, cause: str) -> LossObstacle:
         others = [node for node in self._nodes.values() if self._remains(node.id)]
         if not others:
-            return Problem(cause="there is no other host", remedy="add one with 'pyswarm node add'")
+            return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
         fitness = Fitness(service, self._nodes)
         if fitting := list(filter(fitness.matches, others)):
             needs = needs_of(service.spec.task_template)
             if all(reasons := [refusal(needs, node.description) for node in fitting]):
-                return Problem(cause=cause, remedy=f"on {fitting[0].description.hostname}: {reasons[0]}")
-            return Problem(cause=cause, remedy="make room on another host, or add one with 'pyswarm node add'")
+                return LossObstacle(cause=cause, remedy=f"on {fitting[0].description.hostname}: {reasons[0]}")
+            return LossObstacle(
+                cause=cause, remedy="make room on another host, or add one with 'pyswarm node add'"
+            )
         if any(map(fitness.meets_constraints, others)):
             remedy = "add a host of the same CPU architecture with 'pyswarm node add'"
-            return Problem(cause="no other host has the platform of its image", remedy=remedy)
+            return LossObstacle(cause="no other host has the platform of its image", remedy=remedy)
         if HOST_LABEL in service.spec.labels:
             paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
             cause = f"'pyswarm compose up' keeps it on this host for {paths}"
-            return Problem(cause=cause, remedy=inclusion(service) or "use a named volume instead")
-        return Problem(cause="no other host meets its constraints", remedy="change them, or label another host")
+            return LossObstacle(cause=cause, remedy=inclusion(service) or "use a named volume instead")
+        return LossObstacle(
+            cause="no other host meets its constraints", remedy="change them, or label another host"
+        )
 
-    def _unfit(self, service: Service, node_id: str) -> Problem | None:
+    def _unfit(self, service: Service, node_id: str) -> LossObstacle | None:
         """Why a task would fail on a node that the scheduler accepts."""
         if self._loses_image(service) and not self._is_stored(service):
             image = service.spec.image
             remedy = f"run {quoted_command('pyswarm image push', image)}"
             if is_gone(self._view, self._lost_id):
                 remedy = "build it again, as 'pyswarm compose up' does"
-            return Problem(cause=f"no registry and no other host has its image {image}", remedy=remedy)
+            return LossObstacle(cause=f"no registry and no other host has its image {image}", remedy=remedy)
         missing = self._facts.missing_paths.get(node_id, ())
         for path in (path for path in bind_sources(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks {path}"
-            return Problem(
+            return LossObstacle(
                 cause=cause, remedy=f"create it there, or {inclusion(service, path) or 'use a named volume'}"
             )
         for path in (path for path in devices(service) if path in missing):
             cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"
-            return Problem(cause=cause, remedy="attach it there, or remove it from the service")
+            return LossObstacle(cause=cause, remedy="attach it there, or remove it from the service")
         return None
 
     def _is_stored(self, service: Service) -> bool:
@@ -328,7 +334,7 @@ class LossPlanner:
         found = self._holders.get(service.spec.pyswarm.image_key) if is_local(service.spec) else None
         return found is not None and not any(map(self._remains, found))
 
-    def _unfit_for_group(self, group: Group, node: Node) -> Problem | None:
+    def _unfit_for_group(self, group: Group, node: Node) -> LossObstacle | None:
         services = (service for service in group.services.values() if not self._is_idle(group, service))
         return next(filter(None, (self._unfit(service, node.id) for service in services)), None)
 
@@ -347,33 +353,35 @@ class LossPlanner:
         for service_id, own in parts.items():
             service = self._view.services.find(service_id)
             problem = next((plan.problem for _, plan in own if plan.problem is not None), None)
-            outcome = Outcome.CONTINUES if all(plan.is_automatic for _, plan in own) else Outcome.FAILOVER
+            outcome = LossOutcome.CONTINUES if all(plan.is_automatic for _, plan in own) else LossOutcome.FAILOVER
             yield ServicePlan(
                 service_id=service_id,
                 name=service.spec.name,
-                outcome=outcome if problem is None else Outcome.BLOCKED,
+                outcome=outcome if problem is None else LossOutcome.BLOCKED,
                 hostnames=tuple(sorted({plan.hostname for _, plan in own} - {""})),
                 volumes=tuple(volume.name for _, plan in own for volume in plan.volumes),
                 is_idle=all(self._is_idle(group, service) for group, _ in own),
                 problem=problem,
             )
 
-    def _notes(self, plan: ServicePlan, outcomes: Mapping[str, Outcome]) -> Iterator[str]:
+    def _notes(self, plan: ServicePlan, outcomes: Mapping[str, LossOutcome]) -> Iterator[str]:
         service = self._view.services.find(plan.service_id)
         template = service.spec.task_template
-        if plan.outcome is Outcome.BLOCKED:
+        if plan.outcome is LossOutcome.BLOCKED:
             if dependents := self._dependents.get((service.spec.labels.get(STACK_LABEL, ""), plan.name)):
                 yield f"it is needed by {abridged(sorted(dependents))}"
             return
         if self._loses_image(service) and not service.spec.mode.is_global:
             yield "its image has to come from a backup store"
-        if plan.outcome is Outcome.CONTINUES and not service.spec.mode.is_global and not plan.volumes:
+        if plan.outcome is LossOutcome.CONTINUES and not service.spec.mode.is_global and not plan.volumes:
             if names := [volume.name for volume in named_volumes(next_task(service, 1))]:
                 yield f"the data of {abridged(names)} stays behind"
             if service.spec.mode.is_job:
                 yield "its unfinished tasks start again"
             awaited = [
-                d.service for d in service.spec.pyswarm.depends_on if outcomes.get(d.service) is Outcome.FAILOVER
+                d.service
+                for d in service.spec.pyswarm.depends_on
+                if outcomes.get(d.service) is LossOutcome.FAILOVER
             ]
             if awaited and (template.restart_policy.condition == "none" or template.restart_policy.max_attempts):
                 yield f"it starts before {abridged(awaited)} is back, and its restart policy may give up meanwhile"

@@ -9,13 +9,20 @@ from msgspec.structs import replace
 
 from pyswarm.common.command_lines import command_line, in_quotes, quoted_command
 from pyswarm.common.text import abridged
-from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, Problem, ServicePlan, VolumePlan
+from pyswarm.common.types.host_loss import (
+    GroupPlan,
+    HostLossPlan,
+    LossObstacle,
+    LossOutcome,
+    ServicePlan,
+    VolumePlan,
+)
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
 _MAX_NAMED = 5
-_OTHER_STACK = Problem(cause="it shares a volume with another stack", remedy="ask an admin")
+_OTHER_STACK = LossObstacle(cause="it shares a volume with another stack", remedy="ask an admin")
 
 
 class Advice(NamedTuple):
@@ -66,9 +73,9 @@ def described(view: View, plan: HostLossPlan) -> HostLossPlan:
 
 def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
     problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
-    if service.outcome is Outcome.FAILOVER and not service.volumes:
+    if service.outcome is LossOutcome.FAILOVER and not service.volumes:
         text = f"{'is stopped, and next starts' if service.is_idle else 'continues'} on {hosts} after a failover"
-    elif service.outcome is Outcome.FAILOVER:
+    elif service.outcome is LossOutcome.FAILOVER:
         volumes = [
             each for group in plan.groups if service.service_id in group.service_ids for each in group.volumes
         ]
@@ -85,7 +92,7 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
     elif problem is None:
         text = f"continues on {hosts} by itself"
     else:
-        what = "cannot continue" if service.outcome is Outcome.BLOCKED else "continues with fewer tasks"
+        what = "cannot continue" if service.outcome is LossOutcome.BLOCKED else "continues with fewer tasks"
         text = f"{what}: {_explained(problem)}"
     groups = [group for group in plan.groups if service.service_id in group.service_ids]
     return "; ".join((text, *_moments(groups), *_newer_copies(groups), *service.notes))
@@ -123,7 +130,7 @@ def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
     return [f"{each.newer_hostname} is down with a newer copy of {each.name}" for each in volumes[:_MAX_NAMED]]
 
 
-def _explained(problem: Problem) -> str:
+def _explained(problem: LossObstacle) -> str:
     return "; ".join(filter(None, (problem.cause, problem.remedy)))
 
 
@@ -193,7 +200,7 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
 def _waiting(plans: Sequence[HostLossPlan]) -> str:
     """Names the services whose data is on hosts that are down. The next host may have its last copy."""
     down = (each for plan in plans if plan.is_down for each in plan.services if not each.is_idle)
-    names = sorted({each.name for each in down if each.volumes and each.outcome is not Outcome.CONTINUES})
+    names = sorted({each.name for each in down if each.volumes and each.outcome is not LossOutcome.CONTINUES})
     return f"Data of {abridged(names, _MAX_NAMED)} is on a host that is down: recover that first." if names else ""
 
 
@@ -222,7 +229,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     rest += _moments(plan.groups) + _newer_copies(plan.groups)
     aside = f" ({'; '.join(rest)})" if rest else ""
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
-        names = [each.name for each in plan.services if each.outcome is Outcome.FAILOVER]
+        names = [each.name for each in plan.services if each.outcome is LossOutcome.FAILOVER]
         volumes = [volume for group in movable for volume in group.volumes]
         text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
         if caches := _caches(volumes):
@@ -244,7 +251,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
 def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
     """The advice for a service that waits for the host; empty if it does not."""
     own = next((each for each in plan.services if each.service_id == service_id), None)
-    if not plan.is_down or own is None or own.outcome is Outcome.CONTINUES:
+    if not plan.is_down or own is None or own.outcome is LossOutcome.CONTINUES:
         return ""
     start = f"{plan.hostname} is down: bring it back."
     if own.problem is not None:

@@ -12,22 +12,22 @@ from typing import NamedTuple
 
 from pyswarm.common.types import Volume
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.resources.volume_records.copies import Copy
+from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.volume_data.backups import sets
 
 #: By the volumes' IDs.
-Copies = dict[str, Copy]
+Copies = dict[str, RecoveryCopy]
 
 
-class Choice(NamedTuple):
+class CopyChoice(NamedTuple):
     """``consistent`` has the copies of one moment that were passed over for a newer standby."""
 
     copies: Copies
     consistent: Copies
 
 
-def is_one_moment(copies: Collection[Copy]) -> bool:
+def is_one_moment(copies: Collection[RecoveryCopy]) -> bool:
     """Whether copies of different volumes show the same moment."""
     if backups := [copy.backup for copy in copies if copy.backup is not None]:
         return len(copies) == 1 or (len(backups) == len(copies) and sets.is_one_set(backups))
@@ -38,26 +38,28 @@ class CopyChooser:
     """``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``,
     copies of one moment go before newer standbys."""
 
-    def __init__(self, view: View, readable: Callable[[Volume], list[Copy]], *, is_consistent: bool) -> None:
+    def __init__(
+        self, view: View, readable: Callable[[Volume], list[RecoveryCopy]], *, is_consistent: bool
+    ) -> None:
         self._view = view
         self._readable = readable
         self._is_consistent = is_consistent
-        self._choices: dict[str, Choice] = {}
+        self._choices: dict[str, CopyChoice] = {}
 
     def forget(self) -> None:
         """For when other copies are readable."""
         self._choices = {}
 
-    def copies(self, volume: Volume) -> list[Copy]:
+    def copies(self, volume: Volume) -> list[RecoveryCopy]:
         """The copy from which the volume continues, and then the older ones."""
         copies, chosen = self._readable(volume), self._choice(volume).copies.get(volume.id)
         return copies if chosen is None else copies[copies.index(chosen) :]
 
-    def consistent_copy(self, volume: Volume) -> Copy | None:
+    def consistent_copy(self, volume: Volume) -> RecoveryCopy | None:
         """The copy that ``is_consistent`` would choose, if that made a difference for the volume's task."""
         return self._choice(volume).consistent.get(volume.id)
 
-    def is_mixed(self, volume: Volume, used: Mapping[str, Copy]) -> bool:
+    def is_mixed(self, volume: Volume, used: Mapping[str, RecoveryCopy]) -> bool:
         """Whether a task writes it together with a volume that continues from another moment. ``used`` has the
         copies that a plan takes in place of the chosen ones."""
         beside = [each for each in self._together[volume.id] if each.node_id == volume.node_id]
@@ -75,27 +77,27 @@ class CopyChooser:
 
         return {volume.id: part for part in joined(self._view.volumes.values(), writers) for volume in part}
 
-    def _choice(self, volume: Volume) -> Choice:
+    def _choice(self, volume: Volume) -> CopyChoice:
         if volume.id not in self._choices:
             together = self._together[volume.id]
             self._choices |= dict.fromkeys((each.id for each in together), self._chosen(together))
         return self._choices[volume.id]
 
-    def _chosen(self, together: Sequence[Volume]) -> Choice:
+    def _chosen(self, together: Sequence[Volume]) -> CopyChoice:
         # A promoted standby may have been written to, and nothing else is accepted then.
         if len(together) == 1 or any(volume.replication.newer_node_id for volume in together):
-            return Choice({}, {})
+            return CopyChoice({}, {})
         copies = {volume.id: found for volume in together if (found := self._readable(volume))}
         if is_one_moment([found[0] for found in copies.values()]):
-            return Choice({}, {})
+            return CopyChoice({}, {})
         members = [each for each in together if each.id in copies and self._is_member(each, copies[each.id])]
         moments = [*_standby_moments(copies), *_backup_sets(members, copies)]
         best = max(moments, key=_rank, default={})
         newer = (each for key, copy in best.items() for each in copies[key] if each.at > copy.at)
         discards_standby = any(each.backup is None for each in newer)
-        return Choice({}, best) if discards_standby and not self._is_consistent else Choice(best, {})
+        return CopyChoice({}, best) if discards_standby and not self._is_consistent else CopyChoice(best, {})
 
-    def _is_member(self, volume: Volume, copies: Sequence[Copy]) -> bool:
+    def _is_member(self, volume: Volume, copies: Sequence[RecoveryCopy]) -> bool:
         """The last set of a volume that belongs to none any more must not hold the others back."""
         return sets.can_join(self._view, volume, [copy.backup for copy in copies if copy.backup is not None])
 
@@ -104,7 +106,7 @@ def _rank(moment: Copies) -> tuple[int, list[datetime]]:
     return len(moment), sorted(copy.at for copy in moment.values())
 
 
-def _standby_moments(copies: Mapping[str, Sequence[Copy]]) -> list[Copies]:
+def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copies]:
     """They can be promoted together only on one node."""
     moments: dict[tuple[datetime, str], Copies] = {}
     for volume_id, found in copies.items():
@@ -113,7 +115,7 @@ def _standby_moments(copies: Mapping[str, Sequence[Copy]]) -> list[Copies]:
     return [moment for moment in moments.values() if len(moment) > 1]
 
 
-def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[Copy]]) -> Iterator[Copies]:
+def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[RecoveryCopy]]) -> Iterator[Copies]:
     backups = [(volume.id, copy, copy.backup) for volume in members for copy in copies[volume.id] if copy.backup]
     # Of two copies of one backup, the first counts.
     by_key = {sets.key_of(backup): (volume_id, copy) for volume_id, copy, backup in reversed(backups)}

@@ -16,7 +16,7 @@ from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.errors import FailedPrecondition, UpdateOutOfSequence
 from pyswarm.common.text import abridged
 from pyswarm.common.types import Task
-from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, Outcome, VolumePlan
+from pyswarm.common.types.host_loss import GroupPlan, HostLossPlan, LossOutcome, VolumePlan
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import MAX_CHANGES, Transaction, View
@@ -101,7 +101,7 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
             set_port_host(tx, group.service_ids, group.node_id)
     stateless_ids = []
     for service in plan.services:
-        if service.problem is None and (service.outcome is Outcome.CONTINUES or not service.volumes):
+        if service.problem is None and (service.outcome is LossOutcome.CONTINUES or not service.volumes):
             stateless_ids.append(service.service_id)
     errors = [f"{each.name} cannot continue" for each in plan.blocked]
     errors += [f"{_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids]

@@ -9,7 +9,7 @@ from pyswarm.common.errors import InvalidArgument, NotFound
 from pyswarm.common.text import excerpt
 from pyswarm.common.types import Node, NodeState, Volume
 from pyswarm.common.types.backup import Backup
-from pyswarm.common.types.host_loss import Problem
+from pyswarm.common.types.host_loss import LossObstacle
 from pyswarm.common.types.hosts import PathInfo
 from pyswarm.common.types.recovery import LostNode, PlannedRestore, RecoveryPlan
 from pyswarm.common.volumes.names import on_host, split_ref
@@ -117,7 +117,7 @@ def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[Plann
         planner.take(group, volumes, target)
     for volume in volumes:
         planned = _described(view, planner, volume)
-        if isinstance(target, Problem):
+        if isinstance(target, LossObstacle):
             yield replace(planned, problem=f"{target.cause}: {target.remedy}")
         else:
             backup, hostname = backups[volume.id], target.description.hostname

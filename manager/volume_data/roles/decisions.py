@@ -11,17 +11,17 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from pyswarm.common.types.synchronous import (
-    Connection,
-    Copy,
-    Disk,
+    DrbdConnection,
+    DrbdCopy,
+    DrbdDisk,
     FenceRequest,
+    FenceVerdict,
     Intent,
     Role,
     Roles,
     Stage,
     Synchronous,
     SyncReport,
-    Verdict,
 )
 
 #: A restored swarm skips so many generations, as hosts that it has not heard may have saved later ones.
@@ -30,7 +30,7 @@ RESTORE_GAP = 1000
 COUNTER_GAP = 2**32
 
 
-class Member(NamedTuple):
+class GroupMember(NamedTuple):
     """A volume of a group, and what the leader knows about it."""
 
     state: Synchronous
@@ -73,21 +73,23 @@ def adopted(former: Synchronous | None, node_id: str, resource: int) -> Synchron
     return replace(_with_roles(state, roles if has_gone_back else _diverged(roles)), outdated_at=None)
 
 
-def fence(state: Synchronous | None, node_id: str, request: FenceRequest) -> tuple[Synchronous | None, Verdict]:
+def fence(
+    state: Synchronous | None, node_id: str, request: FenceRequest
+) -> tuple[Synchronous | None, FenceVerdict]:
     """The new record and the answer, which is sent only once that record is committed."""
     if state is None or state.is_restored:
-        return state, Verdict.RETRY
+        return state, FenceVerdict.RETRY
     roles = state.roles
     if request.is_for_connect:
         is_named = node_id in (roles.primary_id, roles.standby_id) and request.generation == roles.generation
         if not is_named or roles.stage is not Stage.PAIRED or state.intent is not Intent.NONE:
-            return state, Verdict.RETRY
+            return state, FenceVerdict.RETRY
     elif node_id != roles.primary_id:
-        return state, Verdict.REFUSED
-    return _outdated(state), Verdict.GRANTED
+        return state, FenceVerdict.REFUSED
+    return _outdated(state), FenceVerdict.GRANTED
 
 
-def advance(members: Sequence[Member], *, may_fail_over: bool = True) -> list[Synchronous]:
+def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> list[Synchronous]:
     """The next records of all synchronous volumes of a group, in their order. Call it whenever a record, a report
     or a node has changed. ``may_fail_over`` is false if the group has other volumes or cannot run on the standby's
     node: then no failover begins by itself."""
@@ -101,7 +103,7 @@ def advance(members: Sequence[Member], *, may_fail_over: bool = True) -> list[Sy
     return [_maintained(each) for each in members]
 
 
-def doubt(member: Member) -> Doubt:
+def doubt(member: GroupMember) -> Doubt:
     """Why the volume waits, for users."""
     state, primary, standby = member.state, _primary(member), _standby(member)
     if state.is_restored:
@@ -112,7 +114,7 @@ def doubt(member: Member) -> Doubt:
         waits = primary is not None and primary.role is not Role.PRIMARY and not _sees_peer_disk(primary)
         is_steady = state.roles.stage is Stage.PAIRED and state.intent is Intent.NONE
         return Doubt.PRIMARY_RESTARTED if waits and is_steady else Doubt.NONE
-    if standby is not None and standby.connection is Connection.CONNECTED and member.is_primary_down:
+    if standby is not None and standby.connection is DrbdConnection.CONNECTED and member.is_primary_down:
         return Doubt.PRIMARY_CONNECTED
     if not state.is_current:
         return Doubt.STANDBY_OUTDATED
@@ -154,29 +156,29 @@ def replaced(state: Synchronous) -> Synchronous:
     return _with_standby(replace(state, roles=replace(state.roles, stage=Stage.ALONE)), state.roles.standby_id)
 
 
-def has_whole_copy(standby: Copy) -> bool:
+def has_whole_copy(standby: DrbdCopy) -> bool:
     """Whether the standby has the volume as it was at some time, so that a user may have it promoted."""
     is_of_this_data = standby.metadata_generation >= standby.roles.full_sync_generation
-    is_whole = standby.disk in (Disk.OUTDATED, Disk.CONSISTENT, Disk.UP_TO_DATE)
+    is_whole = standby.disk in (DrbdDisk.OUTDATED, DrbdDisk.CONSISTENT, DrbdDisk.UP_TO_DATE)
     return standby.role is Role.SECONDARY and is_whole and is_of_this_data
 
 
 _HANDING_OVER = (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE)
-_BEHIND = (Disk.INCONSISTENT, Disk.OUTDATED)
+_BEHIND = (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED)
 
 
-def _fresh(state: Synchronous, report: SyncReport | None) -> Copy | None:
+def _fresh(state: Synchronous, report: SyncReport | None) -> DrbdCopy | None:
     """The copy, if it was read after the last request was granted."""
     if report is None or report.counter != state.counter:
         return None
     return report.copy if state.is_restored or report.copy.roles == state.roles else None
 
 
-def _primary(member: Member) -> Copy | None:
+def _primary(member: GroupMember) -> DrbdCopy | None:
     return None if member.is_primary_down else _fresh(member.state, member.primary)
 
 
-def _standby(member: Member) -> Copy | None:
+def _standby(member: GroupMember) -> DrbdCopy | None:
     return None if member.is_standby_down else _fresh(member.state, member.standby)
 
 
@@ -207,22 +209,22 @@ def _diverged(roles: Roles) -> Roles:
     return replace(roles, diverged_generation=roles.generation + 1, chosen_id=roles.primary_id)
 
 
-def _sees_peer_disk(copy: Copy) -> bool:
-    return copy.connection is Connection.CONNECTED and copy.peer_disk is not Disk.DISKLESS
+def _sees_peer_disk(copy: DrbdCopy) -> bool:
+    return copy.connection is DrbdConnection.CONNECTED and copy.peer_disk is not DrbdDisk.DISKLESS
 
 
-def _is_sole(primary: Copy) -> bool:
+def _is_sole(primary: DrbdCopy) -> bool:
     """Whether only this disk has every write. After a reboot, DRBD's metadata may say so wrongly."""
-    return primary.role is Role.PRIMARY and primary.disk is Disk.UP_TO_DATE and primary.peer_disk in _BEHIND
+    return primary.role is Role.PRIMARY and primary.disk is DrbdDisk.UP_TO_DATE and primary.peer_disk in _BEHIND
 
 
-def _is_intact(copy: Copy) -> bool:
+def _is_intact(copy: DrbdCopy) -> bool:
     """Whether the disk has stayed attached and up to date. One that was attached again is Consistent, or else has
     an outdated peer."""
-    return copy.role is Role.SECONDARY and copy.disk is Disk.UP_TO_DATE and copy.peer_disk not in _BEHIND
+    return copy.role is Role.SECONDARY and copy.disk is DrbdDisk.UP_TO_DATE and copy.peer_disk not in _BEHIND
 
 
-def _confirmed(member: Member) -> Synchronous:
+def _confirmed(member: GroupMember) -> Synchronous:
     """Later roles take effect only after one of the two hosts has saved them."""
     state, primary, standby = member.state, _primary(member), _standby(member)
     if primary is None or any(c and c.roles.generation > state.roles.generation for c in (primary, standby)):
@@ -231,31 +233,33 @@ def _confirmed(member: Member) -> Synchronous:
     return state if needs_standby and standby is None else _resumed(state)
 
 
-def _observed(member: Member) -> Synchronous:
+def _observed(member: GroupMember) -> Synchronous:
     """Only the primary knows whether the standby has its writes."""
     state, primary = member.state, _primary(member)
     if primary is None or state.roles.stage is not Stage.PAIRED:
         return state
-    has_data = primary.disk is Disk.UP_TO_DATE or (primary.role is Role.PRIMARY and primary.disk is Disk.DISKLESS)
-    if has_data and primary.connection is Connection.CONNECTED and primary.peer_disk is Disk.UP_TO_DATE:
+    has_data = primary.disk is DrbdDisk.UP_TO_DATE or (
+        primary.role is Role.PRIMARY and primary.disk is DrbdDisk.DISKLESS
+    )
+    if has_data and primary.connection is DrbdConnection.CONNECTED and primary.peer_disk is DrbdDisk.UP_TO_DATE:
         return replace(state, is_current=True)
-    if primary.peer_disk is Disk.INCONSISTENT:
+    if primary.peer_disk is DrbdDisk.INCONSISTENT:
         state = replace(state, outdated_at=None)
-    is_behind = primary.peer_disk in (Disk.DISKLESS, *_BEHIND)
+    is_behind = primary.peer_disk in (DrbdDisk.DISKLESS, *_BEHIND)
     return _outdated(state) if state.is_current and is_behind else state
 
 
-def _has_no_disk(copy: Copy | None) -> bool:
+def _has_no_disk(copy: DrbdCopy | None) -> bool:
     if copy is None:
         return False
-    return copy.disk is Disk.DISKLESS or not copy.has_image or (copy.role is Role.DOWN and bool(copy.error))
+    return copy.disk is DrbdDisk.DISKLESS or not copy.has_image or (copy.role is Role.DOWN and bool(copy.error))
 
 
-def _is_primary_lost(member: Member) -> bool:
+def _is_primary_lost(member: GroupMember) -> bool:
     return member.is_primary_down or _has_no_disk(_primary(member))
 
 
-def _should_fail_over(members: Sequence[Member]) -> bool:
+def _should_fail_over(members: Sequence[GroupMember]) -> bool:
     """A node is also marked as down while its daemon restarts, but then its standbys stay connected."""
     if len({each.state.roles.standby_id for each in members}) != 1:
         return False
@@ -266,11 +270,11 @@ def _should_fail_over(members: Sequence[Member]) -> bool:
         return False
     if any(_has_no_disk(_primary(each)) for each in members):
         return True
-    is_connected = any(copy and copy.connection is Connection.CONNECTED for copy in standbys)
+    is_connected = any(copy and copy.connection is DrbdConnection.CONNECTED for copy in standbys)
     return all(each.is_primary_down for each in members) and not is_connected
 
 
-def _hand_over(members: Sequence[Member]) -> list[Synchronous]:
+def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
     """All volumes change their primary, or none does."""
     states = [each.state for each in members]
     if all(map(_can_take_over, members)) and len({state.roles.standby_id for state in states}) == 1:
@@ -284,22 +288,22 @@ def _hand_over(members: Sequence[Member]) -> list[Synchronous]:
     return states
 
 
-def _is_demoted(member: Member) -> bool:
+def _is_demoted(member: GroupMember) -> bool:
     primary = _primary(member)
     return _is_primary_lost(member) or (primary is not None and primary.role is not Role.PRIMARY)
 
 
-def _can_take_over(member: Member) -> bool:
+def _can_take_over(member: GroupMember) -> bool:
     """The standby must be StandAlone: it cannot connect again without raising the counter."""
     state, standby = member.state, _standby(member)
-    if standby is None or standby.connection is not Connection.STANDALONE:
+    if standby is None or standby.connection is not DrbdConnection.STANDALONE:
         return False
     if state.intent is Intent.FORCE:
         return has_whole_copy(standby) and _is_primary_lost(member)
     return state.intent is Intent.TAKE_OVER and state.is_current and _is_intact(standby)
 
 
-def _cannot_take_over(member: Member) -> bool:
+def _cannot_take_over(member: GroupMember) -> bool:
     state, standby = member.state, _standby(member)
     if state.intent not in _HANDING_OVER or member.is_standby_down:
         return True
@@ -318,7 +322,7 @@ def _switched(state: Synchronous) -> Synchronous:
     return _with_roles(state, _diverged(roles) if state.intent is Intent.FORCE else roles)
 
 
-def _maintained(member: Member) -> Synchronous:
+def _maintained(member: GroupMember) -> Synchronous:
     """Leads to the standby that the volume should have, or to none."""
     state, roles = member.state, member.state.roles
     wanted_id = state.move_target_id or member.wanted_standby_id
@@ -335,7 +339,7 @@ def _maintained(member: Member) -> Synchronous:
         is_frozen = primary.is_suspended or (_has_no_disk(primary) and bool(roles.standby_id))
         off = replace(roles, stage=Stage.OFF, standby_id="")
         return state if is_frozen else _with_roles(state, off)
-    if not _is_sole(primary) or primary.connection is not Connection.STANDALONE:
+    if not _is_sole(primary) or primary.connection is not DrbdConnection.STANDALONE:
         return state
     if is_other:
         return _with_standby(state, wanted_id)
@@ -344,24 +348,24 @@ def _maintained(member: Member) -> Synchronous:
     return _with_roles(state, replace(roles, stage=Stage.PAIRED))
 
 
-def _is_ready(standby: Copy) -> bool:
-    is_apart = standby.role is Role.SECONDARY and standby.connection is Connection.STANDALONE
+def _is_ready(standby: DrbdCopy) -> bool:
+    is_apart = standby.role is Role.SECONDARY and standby.connection is DrbdConnection.STANDALONE
     return is_apart and not _has_no_disk(standby)
 
 
-def _separated(member: Member, *, is_wanted: bool) -> Synchronous:
+def _separated(member: GroupMember, *, is_wanted: bool) -> Synchronous:
     """The primary goes on alone only when it has every write, and cannot connect any more."""
     state, primary = member.state, _primary(member)
     if primary is None:
         return state
     is_separating = state.intent is Intent.SEPARATE
     has_all = _is_sole(primary) or (state.is_current and _is_intact(primary))
-    if is_separating and has_all and primary.connection is Connection.STANDALONE:
+    if is_separating and has_all and primary.connection is DrbdConnection.STANDALONE:
         return _with_roles(state, replace(state.roles, stage=Stage.ALONE))
     # Otherwise it could not be promoted without the standby: after a reboot, or a move that has failed.
     is_standby_lost = member.is_standby_down or _has_no_disk(_standby(member))
-    is_left = has_all and is_standby_lost and primary.connection is not Connection.CONNECTED
-    has_disk = primary.role is Role.PRIMARY and primary.disk is Disk.UP_TO_DATE
+    is_left = has_all and is_standby_lost and primary.connection is not DrbdConnection.CONNECTED
+    has_disk = primary.role is Role.PRIMARY and primary.disk is DrbdDisk.UP_TO_DATE
     can_separate = has_disk and (is_separating or not primary.is_suspended)
     # Once begun, it goes on although the standby's report is now from an earlier counter.
     goes_on = is_separating and has_all

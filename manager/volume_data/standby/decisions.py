@@ -18,7 +18,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.steps import running_on
-from pyswarm.manager.volume_data.operations.targets import Capacity
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity
 
 #: A standby is late when it is older than this.
 LATE_AFTER = timedelta(minutes=1)
@@ -79,7 +79,7 @@ def choose_target(
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
     candidates = [node for node in active if node.status.state is NodeState.READY and suits(node)]
     ranked = sorted((node.id for node in candidates), key=lambda node_id: (load[node_id], node_id))
-    fitting = (each for each in ranked if not Capacity(view, [view.nodes.find(each)]).obstacle(group, each))
+    fitting = (each for each in ranked if not TargetCapacity(view, [view.nodes.find(each)]).obstacle(group, each))
     return next(fitting, ranked[0] if ranked else "")
 
 
@@ -91,7 +91,7 @@ def is_paused(view: View, volume: Volume, target_id: str) -> bool:
     return not volume.has_data or in_use or bool(volume.replication.newer_node_id)
 
 
-class Action(StrEnum):
+class ReplicaAction(StrEnum):
     """What to do about a replica. The first five are jobs of its node."""
 
     #: Stop the tasks of an outdated volume, and keep it under another name.
@@ -111,10 +111,10 @@ class Action(StrEnum):
     REPORT_NEWER = "report-newer"
 
 
-class Step(NamedTuple):
+class ReplicaStep(NamedTuple):
     """An action and the node of the received copy that it concerns, if any."""
 
-    action: Action
+    action: ReplicaAction
     target_id: str = ""
 
 
@@ -128,30 +128,32 @@ def steps_for(
     was_removed: bool,
     original: Replica | None = None,
     is_original_missing: bool = False,
-) -> list[Step]:
+) -> list[ReplicaStep]:
     """What to do about a node's replica of ``volume``, whose rounds go to ``target_id``. ``was_removed``: a user
     has removed the volume, so its copies are not wanted. ``original`` is what the volume's own node has, if it was
     asked. ``is_original_missing``: it was asked and has no data, which the record may not say yet."""
     if volume is None:
         if replica.is_live:
-            return [Step(Action.FORGET, each) for each in replica.target_ids]
-        return [Step(Action.DROP if was_removed else Action.RELEASE, node_id)]
+            return [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids]
+        return [ReplicaStep(ReplicaAction.DROP if was_removed else ReplicaAction.RELEASE, node_id)]
     if running_on(view, volume.id) is not None:
         return []
     state = volume.replication
     if replica.is_restored and node_id != volume.node_id:
         is_later = replica.epoch > state.epoch and replica.name == volume.spec.name
         # A restore that this swarm has begun would have raised its epoch by completing.
-        return [Step(Action.REPORT_NEWER)] if is_later and node_id not in state.restore_node_ids else []
+        return (
+            [ReplicaStep(ReplicaAction.REPORT_NEWER)] if is_later and node_id not in state.restore_node_ids else []
+        )
     wanted = {target_id, state.standby_node_id} if volume.settings.has_asynchronous_standby else set()
     if not replica.is_live:
         action = _for_copy(view, node_id, replica, volume, is_wanted=node_id in wanted)
-        if action is Action.DROP and replica.copied_at_s and (volume.is_missing or is_original_missing):
-            action = Action.RELEASE
-        return [] if action is None else [Step(action, node_id)]
+        if action is ReplicaAction.DROP and replica.copied_at_s and (volume.is_missing or is_original_missing):
+            action = ReplicaAction.RELEASE
+        return [] if action is None else [ReplicaStep(action, node_id)]
     if node_id == volume.node_id:
-        unused = [Step(Action.FORGET, each) for each in replica.target_ids if each not in wanted]
-        return [Step(Action.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
+        unused = [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids if each not in wanted]
+        return [ReplicaStep(ReplicaAction.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
     if state.sync_status is not None:
         return []  # DRBD's copies go by their own roles
     if replica.epoch == state.epoch:
@@ -159,8 +161,8 @@ def steps_for(
     is_intact = original is not None and original.is_intact and original.epoch == state.epoch
     if is_intact and replica.is_unused and replica.epoch == state.epoch + 1:
         # Only the epoch is later. Any task has gone on writing to the original.
-        return [Step(Action.UNDO_PROMOTION, node_id)]
-    return [Step(Action.SET_ASIDE if replica.epoch < state.epoch else Action.REPORT_NEWER)]
+        return [ReplicaStep(ReplicaAction.UNDO_PROMOTION, node_id)]
+    return [ReplicaStep(ReplicaAction.SET_ASIDE if replica.epoch < state.epoch else ReplicaAction.REPORT_NEWER)]
 
 
 def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
@@ -172,24 +174,24 @@ def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
     return node_id != volume.replication.standby_node_id or volume.is_superseded(timestamp(copy.copied_at_s))
 
 
-def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> Action | None:
+def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> ReplicaAction | None:
     """A copy is deleted only while the volume itself and any standby that it should have can be reached."""
     state, is_lost = volume.replication, is_gone(view, volume.node_id)
     if node_id == volume.node_id and not copy.copied_at_s:
-        return Action.DROP  # it was never filled, and the volume was recovered onto its node
+        return ReplicaAction.DROP  # it was never filled, and the volume was recovered onto its node
     is_adoptable = (
         is_lost
         and volume.settings.has_asynchronous_standby
         and not volume.is_superseded(timestamp(copy.copied_at_s))
     )
     if may_have_other_writes(node_id, copy, volume) and not is_adoptable:
-        return Action.RELEASE
+        return ReplicaAction.RELEASE
     if volume.settings.has_asynchronous_standby:
         lacks_standby = is_gone(view, state.standby_node_id)
         is_newer = state.copied_at is None or copy.copied_at_s > state.copied_at.timestamp()
         if is_lost and copy.copied_at_s and (lacks_standby or is_newer):
-            return Action.ADOPT_STANDBY
+            return ReplicaAction.ADOPT_STANDBY
         is_wanted = is_wanted or is_lost or lacks_standby
     if is_wanted or state.newer_node_id:
         return None
-    return Action.RELEASE if is_lost or copy.epoch > state.epoch else Action.DROP
+    return ReplicaAction.RELEASE if is_lost or copy.epoch > state.epoch else ReplicaAction.DROP

@@ -31,30 +31,30 @@ from pyswarm.manager.resources.volume_records.outdated import (
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.successors import continue_as, succeeded_by
 from pyswarm.manager.volume_data.operations.steps import Order, result_of
-from pyswarm.manager.volume_data.standby.decisions import Action, Step, steps_for
-from pyswarm.manager.volume_data.standby.orders import Orders, update_state, volume_of
+from pyswarm.manager.volume_data.standby.decisions import ReplicaAction, ReplicaStep, steps_for
+from pyswarm.manager.volume_data.standby.orders import ReplicaOrders, update_state, volume_of
 from pyswarm.manager.volume_data.standby.rounds import Rounds
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.queries import FOREIGN_USE
 
 log = get_logger("standby")
 
-_JOBS: dict[Action, actions.Action[ReplicaOrder, Any]] = {
-    Action.SET_ASIDE: actions.SET_ASIDE,
-    Action.FORGET: actions.FORGET_REPLICA,
-    Action.DROP: actions.DROP_REPLICA,
-    Action.RELEASE: actions.RELEASE_REPLICA,
-    Action.UNDO_PROMOTION: actions.UNDO_PROMOTION,
+_JOBS: dict[ReplicaAction, actions.JobKind[ReplicaOrder, Any]] = {
+    ReplicaAction.SET_ASIDE: actions.SET_ASIDE,
+    ReplicaAction.FORGET: actions.FORGET_REPLICA,
+    ReplicaAction.DROP: actions.DROP_REPLICA,
+    ReplicaAction.RELEASE: actions.RELEASE_REPLICA,
+    ReplicaAction.UNDO_PROMOTION: actions.UNDO_PROMOTION,
 }
 _KEY = "replicas"
 _MAX_NAME_CHARS = 255
 _MAX_REMOVED = 10_000
 
 
-class Inventory:
+class ReplicaInventory:
     """Checks one node at a time."""
 
-    def __init__(self, store: Store, orders: Orders, rounds: Rounds, queries: QueryBroker) -> None:
+    def __init__(self, store: Store, orders: ReplicaOrders, rounds: Rounds, queries: QueryBroker) -> None:
         self._store = store
         self._orders = orders
         self._rounds = rounds
@@ -144,22 +144,22 @@ class Inventory:
         found = await self._replicas(volume.node_id, f"{_KEY}-for-{node_id}")
         return next((each for each in found if each.uid == replica.uid and each.is_live), None)
 
-    async def _take(self, step: Step, node_id: str, replica: Replica, volume: Volume | None) -> None:
-        if volume is not None and step.action is Action.ADOPT_EPOCH:
+    async def _take(self, step: ReplicaStep, node_id: str, replica: Replica, volume: Volume | None) -> None:
+        if volume is not None and step.action is ReplicaAction.ADOPT_EPOCH:
             await update_state(self._store, volume, lambda v: replace(v.replication, epoch=replica.epoch))
             return
-        if volume is not None and step.action is Action.ADOPT_STANDBY:
+        if volume is not None and step.action is ReplicaAction.ADOPT_STANDBY:
             at = timestamp(replica.copied_at_s)
             await update_state(
                 self._store, volume, lambda v: replace(v.replication, standby_node_id=node_id, copied_at=at)
             )
             return
-        if volume is not None and step.action is Action.REPORT_NEWER:
+        if volume is not None and step.action is ReplicaAction.REPORT_NEWER:
             if not volume.replication.newer_node_id:
                 log.warning("a node has a newer copy of a volume", volume=volume.spec.name, node=node_id)
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=node_id))
             return
-        if volume is not None and step.action is Action.SET_ASIDE:
+        if volume is not None and step.action is ReplicaAction.SET_ASIDE:
             # Once it is stored, it is treated like any other outdated copy, and no task starts on it.
             copy = OutdatedCopy(node_id=node_id, epoch=replica.epoch)
             can_store = self._store.can_store(features.OUTDATED_COPIES) and replica.name == volume.spec.name
@@ -168,12 +168,12 @@ class Inventory:
                     lambda tx: note_copy(tx, volume.id, replace(copy, seen_at=tx.now)), reason="outdated copy"
                 )
                 return
-        if volume is not None and step.action is Action.UNDO_PROMOTION:
+        if volume is not None and step.action is ReplicaAction.UNDO_PROMOTION:
             await update_state(self._store, volume, lambda v: _without_copy(v.replication, node_id))
         epoch = volume.replication.epoch if volume is not None else 0
         order = ReplicaOrder(uid=replica.uid, name=replica.name, epoch=epoch, target_id=step.target_id)
         (result,) = await self._orders.run(_KEY, [Order.of(node_id, _JOBS[step.action], order)])
-        if volume is not None and step.action is Action.SET_ASIDE:
+        if volume is not None and step.action is ReplicaAction.SET_ASIDE:
             await self._note_unsent(volume, node_id, result)
 
 

@@ -23,9 +23,9 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations.jobs import JobRunner
 from pyswarm.manager.volume_data.standby import decisions
-from pyswarm.manager.volume_data.standby.inventory import Inventory
+from pyswarm.manager.volume_data.standby.inventory import ReplicaInventory
 from pyswarm.manager.volume_data.standby.metrics import StandbyMetrics
-from pyswarm.manager.volume_data.standby.orders import Orders, update_state
+from pyswarm.manager.volume_data.standby.orders import ReplicaOrders, update_state
 from pyswarm.manager.volume_data.standby.rounds import Rounds
 
 log = get_logger("standby")
@@ -46,9 +46,9 @@ class StandbyLoop(StoreLoop):
         self, store: Store, clock: Clock, jobs: JobRunner, queries: QueryBroker, collectors: CollectorRegistry
     ) -> None:
         super().__init__(store, clock)
-        orders = Orders(jobs)
+        orders = ReplicaOrders(jobs)
         self._rounds = Rounds(store, clock, orders, StandbyMetrics(store, clock, collectors))
-        self._inventory = Inventory(store, orders, self._rounds, queries)
+        self._inventory = ReplicaInventory(store, orders, self._rounds, queries)
         self._tasks = TaskGroupOwner("standby")
         self._replicating: dict[_Key, asyncio.Task[None]] = {}
         self._checking: dict[str, asyncio.Task[None]] = {}

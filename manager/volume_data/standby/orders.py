@@ -16,7 +16,7 @@ from pyswarm.manager.volume_data.operations.steps import Order
 UNREACHABLE_S = 10.0
 
 
-class Orders:
+class ReplicaOrders:
     """Numbers orders so that they replace those of earlier leaders."""
 
     def __init__(self, jobs: JobRunner) -> None:

@@ -21,7 +21,7 @@ from pyswarm.manager.volume_data.operations.replicas import replica_order, round
 from pyswarm.manager.volume_data.operations.steps import Order, result_of
 from pyswarm.manager.volume_data.standby import decisions
 from pyswarm.manager.volume_data.standby.metrics import StandbyMetrics
-from pyswarm.manager.volume_data.standby.orders import Orders, update_states
+from pyswarm.manager.volume_data.standby.orders import ReplicaOrders, update_states
 from pyswarm.proto import jobs as actions
 
 log = get_logger("standby")
@@ -37,7 +37,7 @@ _POLL_S = 1.0
 class Rounds:
     """The rounds of all volumes."""
 
-    def __init__(self, store: Store, clock: Clock, orders: Orders, metrics: StandbyMetrics) -> None:
+    def __init__(self, store: Store, clock: Clock, orders: ReplicaOrders, metrics: StandbyMetrics) -> None:
         self._store = store
         self._clock = clock
         self._orders = orders

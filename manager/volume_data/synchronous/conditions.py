@@ -8,17 +8,17 @@ from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.common.types import TaskState, Volume
 from pyswarm.common.types.sync_status import Condition, SyncStatus
-from pyswarm.common.types.synchronous import Connection, Copy, Disk, Intent, Role, Stage
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, DrbdDisk, Intent, Role, Stage
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.groups import Group
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.roles import decisions
-from pyswarm.manager.volume_data.roles.decisions import Member
+from pyswarm.manager.volume_data.roles.decisions import GroupMember
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
-from pyswarm.manager.volume_data.synchronous.hosts import Choice, failover_obstacle
+from pyswarm.manager.volume_data.synchronous.hosts import StandbyHostChoice, failover_obstacle
 from pyswarm.manager.volume_data.synchronous.records import free_resource, waits_for_tasks
-from pyswarm.manager.volume_data.synchronous.reports import Reports
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 #: A node may be about to report the space that an asynchronous standby has freed.
 NO_HOST_AFTER = timedelta(seconds=30)
@@ -30,7 +30,7 @@ _Found = tuple[Condition, str]
 
 
 def status_of(
-    view: View, group: Group, reports: Reports, choice: Choice, now: datetime, now_s: float
+    view: View, group: Group, reports: NodeReports, choice: StandbyHostChoice, now: datetime, now_s: float
 ) -> SyncStatus | None:
     """The status to store for the group's first volume. ``now_s`` is by the clock of the reports."""
     volume = group.volumes[0]
@@ -76,7 +76,7 @@ def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) 
     return Condition.PENDING, TASKS_STOPPING
 
 
-def _is_going_back(volume: Volume, member: Member) -> bool:
+def _is_going_back(volume: Volume, member: GroupMember) -> bool:
     """Whether the primary has yet to take DRBD away."""
     if volume.replication.sync_status is None or member.state.roles.primary_id != volume.node_id:
         return False
@@ -84,7 +84,7 @@ def _is_going_back(volume: Volume, member: Member) -> bool:
     return copy is None or copy.roles != member.state.roles or bool(copy.metadata_generation)
 
 
-def _primary_error(view: View, volume: Volume, reports: Reports, now_s: float) -> str:
+def _primary_error(view: View, volume: Volume, reports: NodeReports, now_s: float) -> str:
     if is_gone(view, volume.node_id):
         return ""
     error = reports.lasting_error(volume.node_id, volume.uid, now_s)
@@ -95,7 +95,7 @@ def _primary_error(view: View, volume: Volume, reports: Reports, now_s: float) -
     return error
 
 
-def _of_primary(view: View, group: Group, member: Member, error: str) -> _Found | None:
+def _of_primary(view: View, group: Group, member: GroupMember, error: str) -> _Found | None:
     volume, state = group.volumes[0], member.state
     if waits_for_tasks(volume, member.primary):
         return Condition.PENDING, TASKS_STOPPING
@@ -120,8 +120,8 @@ def _of_primary(view: View, group: Group, member: Member, error: str) -> _Found 
     return None if member.is_wanted else (Condition.PENDING, "")
 
 
-def _works(primary: Copy) -> bool:
-    return primary.is_mounted and primary.role is Role.PRIMARY and primary.disk is Disk.UP_TO_DATE
+def _works(primary: DrbdCopy) -> bool:
+    return primary.is_mounted and primary.role is Role.PRIMARY and primary.disk is DrbdDisk.UP_TO_DATE
 
 
 def _is_in_doubt(volume: Volume) -> bool:
@@ -129,7 +129,9 @@ def _is_in_doubt(volume: Volume) -> bool:
     return status is not None and status.condition.value in set(decisions.Doubt)
 
 
-def _of_standby(volume: Volume, member: Member, choice: Choice, error: str, primary_error: str) -> _Found | None:
+def _of_standby(
+    volume: Volume, member: GroupMember, choice: StandbyHostChoice, error: str, primary_error: str
+) -> _Found | None:
     state, primary = member.state, member.primary.copy if member.primary is not None else None
     if state.is_current:
         return Condition.CURRENT, error or primary_error  # as when a host has no room to grow
@@ -137,8 +139,8 @@ def _of_standby(volume: Volume, member: Member, choice: Choice, error: str, prim
         return None if choice.node_id else (Condition.NO_HOST, choice.reason)
     if (
         primary is not None
-        and primary.connection is Connection.CONNECTED
-        and primary.peer_disk is Disk.INCONSISTENT
+        and primary.connection is DrbdConnection.CONNECTED
+        and primary.peer_disk is DrbdDisk.INCONSISTENT
     ):
         return Condition.RESYNCHRONIZING, ""
     if member.is_standby_down:
@@ -146,7 +148,7 @@ def _of_standby(volume: Volume, member: Member, choice: Choice, error: str, prim
     return (Condition.STANDBY_ERROR, error) if error and volume.has_data else None
 
 
-def _while_connecting(member: Member, known: SyncStatus, now: datetime, error: str) -> _Found:
+def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _Found:
     """Both hosts are up, and the standby neither has the writes nor is getting them."""
     if member.primary is None and known.condition is Condition.RESYNCHRONIZING:
         return known.condition, ""  # a new leader has not heard from it yet

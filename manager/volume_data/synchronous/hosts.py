@@ -13,14 +13,14 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.groups import Group, left_behind
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
-from pyswarm.manager.volume_data.operations.targets import Capacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
 
 _MAX_REASONS = _MAX_NAMES = 3
 
 
-class Choice(NamedTuple):
+class StandbyHostChoice(NamedTuple):
     """The node for a group's standbys or, without one, why no node can have them."""
 
     node_id: str = ""
@@ -63,7 +63,7 @@ def choose_standby(
     *,
     failed: Container[str] = (),
     promised: Mapping[str, int] | None = None,
-) -> Choice:
+) -> StandbyHostChoice:
     """The node for the standbys of ``volumes``, which are a group's synchronous ones on one node. It is the
     present one while that will do. The copies on ``failed`` nodes do not work. ``promised`` has the bytes that
     nodes have yet to reserve for other standbys."""
@@ -85,13 +85,13 @@ def choose_standby(
     others = {node.id: node for node in view.nodes.values() if node.id != volumes[0].node_id}
     for node_id in (*present, *(volume.replication.standby_node_id for volume in group.volumes)):
         if node_id in others and fits(others[node_id]):
-            return Choice(node_id)
+            return StandbyHostChoice(node_id)
     load = Counter(map(standby_id, view.volumes.values()))
     ranked = sorted(filter(fits, others.values()), key=lambda n: (takes_quorum(view, n.id), load[n.id], n.id))
     if not ranked:
-        return Choice(reason=listed(view, reasons))
-    roomy = (node for node in ranked if not Capacity(view, [node]).obstacle(group, node.id))
-    return Choice(next(roomy, ranked[0]).id)
+        return StandbyHostChoice(reason=listed(view, reasons))
+    roomy = (node for node in ranked if not TargetCapacity(view, [node]).obstacle(group, node.id))
+    return StandbyHostChoice(next(roomy, ranked[0]).id)
 
 
 def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
@@ -123,4 +123,4 @@ def failover_obstacle(view: View, group: Group) -> str:
         return str(exc)
     if reason := _name_taken(view, node, group.volumes):
         return f"{name_of_node(view, node.id)}: {reason}"
-    return Capacity(view, [node]).obstacle(group, node.id)
+    return TargetCapacity(view, [node]).obstacle(group, node.id)

@@ -14,7 +14,7 @@ from pyswarm.common.runtime.log import get_logger
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Cluster, Node, Service, Volume, timestamp
 from pyswarm.common.types.operation import Operation
-from pyswarm.common.types.synchronous import FenceRequest, SyncOrder, SyncReport, Verdict
+from pyswarm.common.types.synchronous import FenceRequest, FenceVerdict, SyncOrder, SyncReport
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.nodes.queries import QueryBroker
@@ -25,9 +25,9 @@ from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
 from pyswarm.manager.volume_data.standby.orders import volume_of
 from pyswarm.manager.volume_data.synchronous import records
 from pyswarm.manager.volume_data.synchronous.conditions import status_of
-from pyswarm.manager.volume_data.synchronous.hosts import Choice, choose_standby
+from pyswarm.manager.volume_data.synchronous.hosts import StandbyHostChoice, choose_standby
 from pyswarm.manager.volume_data.synchronous.orders import is_deleted, orders_by_node
-from pyswarm.manager.volume_data.synchronous.reports import Reports
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 from pyswarm.proto.queries import ORDER_COPIES
 
 log = get_logger("standby")
@@ -49,7 +49,7 @@ class SynchronousLoop(StoreLoop):
         super().__init__(store, clock)
         self._raft = raft
         self._queries = queries
-        self.reports = Reports()
+        self.reports = NodeReports()
         self._tasks = TaskGroupOwner(self.name)
         self._is_running = self._is_in_use = False
         self._due_s = 0.0
@@ -85,14 +85,14 @@ class SynchronousLoop(StoreLoop):
             if node_id in self._resend and not all(report.counter for report in reports):
                 self._resend[node_id].set()
 
-    async def fence(self, node_id: str, request: FenceRequest) -> Verdict:
+    async def fence(self, node_id: str, request: FenceRequest) -> FenceVerdict:
         """Decides by one compare-and-swap whether a node may go on without its peer. Raises as
         ``Store.update``."""
         self._require_running()
         # A refusal changes nothing, so no commit would show that another manager leads by now.
         await self._raft.read_barrier()
 
-        def build(tx: Transaction) -> Verdict:
+        def build(tx: Transaction) -> FenceVerdict:
             volume = volume_of(tx.view, request.uid)
             state, verdict = decisions.fence(volume.replication.synchronous if volume else None, node_id, request)
             if volume is not None and state is not None:
@@ -147,7 +147,7 @@ class SynchronousLoop(StoreLoop):
             await self._update_volume(
                 volume, lambda tx, stored: records.adopt(tx, stored, self.reports, self._raft.term)
             )
-        promised, chosen = self._promised(), list[tuple[list[Volume], Choice]]()
+        promised, chosen = self._promised(), list[tuple[list[Volume], StandbyHostChoice]]()
         for group, volumes in list(_groups(self.store.view)):
             choice = self._choose(group, volumes, promised)
             await self._advance(volumes, choice)
@@ -195,9 +195,9 @@ class SynchronousLoop(StoreLoop):
                 promised[node_id] += 0 if report and report.copy.has_image else volume.settings.size_bytes
         return promised
 
-    def _choose(self, group: Group, volumes: Sequence[Volume], promised: Counter[str]) -> Choice:
+    def _choose(self, group: Group, volumes: Sequence[Volume], promised: Counter[str]) -> StandbyHostChoice:
         if not (wanted := [volume for volume in volumes if volume.settings.is_synchronous]):
-            return Choice()
+            return StandbyHostChoice()
         now_s = self.clock.monotonic()
         self._failed = {key: until_s for key, until_s in self._failed.items() if until_s > now_s}
         for volume in wanted:
@@ -211,7 +211,7 @@ class SynchronousLoop(StoreLoop):
         promised[choice.node_id] += sum(v.settings.size_bytes for v in wanted if standby_id(v) != choice.node_id)
         return choice
 
-    async def _advance(self, volumes: Sequence[Volume], choice: Choice) -> None:
+    async def _advance(self, volumes: Sequence[Volume], choice: StandbyHostChoice) -> None:
         def build(tx: Transaction) -> None:
             present = [stored for volume in volumes if (stored := _present(tx.view, volume)) is not None]
             members = [v for v in present if (s := v.replication.synchronous) and (v.is_on_drbd or s.is_restored)]
@@ -229,7 +229,7 @@ class SynchronousLoop(StoreLoop):
             if is_stored and running:
                 self._restarted[volume.uid] = generation
 
-    async def _keep_status(self, volume: Volume, groups: Groups, choice: Choice) -> None:
+    async def _keep_status(self, volume: Volume, groups: Groups, choice: StandbyHostChoice) -> None:
         def keep(tx: Transaction, stored: Volume) -> None:
             status = status_of(tx.view, groups.of_volume(stored), self.reports, choice, tx.now, now_s)
             tx.update(replace(stored, replication=replace(stored.replication, sync_status=status)))

@@ -6,15 +6,15 @@ from msgspec.structs import replace
 
 from pyswarm.common.drbd.replication_network import replication_addr
 from pyswarm.common.types import Volume
-from pyswarm.common.types.synchronous import Disk, Role, Roles, Stage, Synchronous, SyncOrder, SyncReport
+from pyswarm.common.types.synchronous import DrbdDisk, Role, Roles, Stage, Synchronous, SyncOrder, SyncReport
 from pyswarm.common.types.volume import RemovedStandby
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.synchronous.records import predecessor_of
-from pyswarm.manager.volume_data.synchronous.reports import Reports
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 
-def orders_by_node(view: View, reports: Reports) -> dict[str, list[SyncOrder]]:
+def orders_by_node(view: View, reports: NodeReports) -> dict[str, list[SyncOrder]]:
     """All orders of the nodes that have any, or still go by one that has ended."""
     found: dict[str, dict[str, SyncOrder]] = {node_id: {} for node_id, report in reports.all() if report.counter}
     for node_id, order in _orders(view, reports):
@@ -30,7 +30,7 @@ def is_deleted(removed: RemovedStandby, report: SyncReport | None) -> bool:
     return not (report.copy.has_image or report.copy.metadata_generation)
 
 
-def _orders(view: View, reports: Reports) -> Iterator[tuple[str, SyncOrder]]:
+def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]:
     """Of two for the same copy, the first counts."""
     volumes = {volume.uid: volume for volume in view.volumes.values()}
     for removed in view.cluster.removed_standbys if view.cluster is not None else ():
@@ -49,7 +49,7 @@ def _orders(view: View, reports: Reports) -> Iterator[tuple[str, SyncOrder]]:
 
 
 def _for_copy(
-    view: View, reports: Reports, volume: Volume | None, node_id: str, report: SyncReport
+    view: View, reports: NodeReports, volume: Volume | None, node_id: str, report: SyncReport
 ) -> SyncOrder | None:
     """For a node that the record does not name."""
     copy = report.copy
@@ -121,7 +121,7 @@ def _set_aside(node_id: str, report: SyncReport) -> SyncOrder | None:
     if not has_begun:
         if roles.primary_id in ("", node_id) or copy.role is Role.PRIMARY:
             return None
-        is_partial = roles.standby_id == node_id and copy.disk is Disk.INCONSISTENT
+        is_partial = roles.standby_id == node_id and copy.disk is DrbdDisk.INCONSISTENT
         generation = roles.generation + 1
         roles = Roles(
             generation=generation, resource=roles.resource, diverged_generation=0 if is_partial else generation

@@ -29,7 +29,7 @@ from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
-from pyswarm.manager.volume_data.synchronous.reports import Reports
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 _RESTART_REASON = "change of its volume's standby"
 #: In this time a node that connects has reported its copies. One that has none says nothing.
@@ -62,7 +62,7 @@ def mark_restored(tx: Transaction) -> None:
             put(tx, volume, decisions.restored(state))
 
 
-def predecessor_of(view: View, report: SyncReport, reports: Reports) -> Volume | None:
+def predecessor_of(view: View, report: SyncReport, reports: NodeReports) -> Volume | None:
     """The synchronous volume that a restored swarm has on record, although it was removed and the reported one
     has taken its place. Once the roles are confirmed, its own host must have said that it is gone."""
     copy, volume = report.copy, outdated_record(view, report.uid, report.name)
@@ -105,7 +105,7 @@ def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
     return other is not None and other.id != volume.id and (restored_at is None or other.created_at >= restored_at)
 
 
-def adopt(tx: Transaction, volume: Volume, reports: Reports, term: int) -> None:
+def adopt(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> None:
     """Makes the volume's node its primary: because it is to get a standby, or because a user or a host's proof has
     put the volume there. ``term`` is that of the leader."""
     former = volume.replication.synchronous
@@ -139,7 +139,7 @@ def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
     )
 
 
-def _latest_generation(tx: Transaction, volume: Volume, reports: Reports, term: int) -> int:
+def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> int:
     """Returns a generation that is at least as late as any that a host has saved for the volume. A volume that is
     restored from a backup has its uid again, but not its record, and former hosts still have its roles."""
     if tx.can_store(features.COUNTED_ORDERS):
@@ -154,7 +154,7 @@ def _latest_generation(tx: Transaction, volume: Volume, reports: Reports, term: 
     return max(generations)
 
 
-def free_resource(view: View, reports: Reports) -> int | None:
+def free_resource(view: View, reports: NodeReports) -> int | None:
     """A number that no host is known to use. A volume keeps its own, as a former standby may still have it."""
     states = [volume.replication.synchronous for volume in view.volumes.values()]
     states += [each.state for each in (view.cluster.removed_standbys if view.cluster is not None else ())]
@@ -163,7 +163,7 @@ def free_resource(view: View, reports: Reports) -> int | None:
     return next((number for number in range(len(REPLICATION_PORTS)) if number not in used), None)
 
 
-def advance(tx: Transaction, volumes: Sequence[Volume], reports: Reports, wanted_standby_id: str) -> None:
+def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wanted_standby_id: str) -> None:
     """Takes the synchronous volumes that a group has on one node to their next records."""
     members = [reports.member(tx.view, volume, wanted_standby_id) for volume in volumes]
     states = decisions.advance(members, may_fail_over=False)

@@ -3,16 +3,16 @@
 from collections.abc import Iterable, Iterator
 
 from pyswarm.common.types import Volume
-from pyswarm.common.types.synchronous import Connection, Disk, Synchronous, SyncReport
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdDisk, Synchronous, SyncReport
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.stranded import is_gone
-from pyswarm.manager.volume_data.roles.decisions import Member
+from pyswarm.manager.volume_data.roles.decisions import GroupMember
 
 #: A step that fails may work a moment later, as while a host waits for its replication address.
 ERROR_GRACE_S = 30.0
 
 
-class Reports:
+class NodeReports:
     """The last report of each node."""
 
     def __init__(self) -> None:
@@ -59,14 +59,14 @@ class Reports:
             if state is not None
             and state.is_current
             and (standby := self.get(state.roles.standby_id, uid)) is not None
-            and standby.copy.connection is not Connection.CONNECTED
+            and standby.copy.connection is not DrbdConnection.CONNECTED
         }
 
-    def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> Member:
+    def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> GroupMember:
         """The volume as ``decisions`` needs it."""
         state = volume.replication.synchronous or Synchronous()
         roles = state.roles
-        return Member(
+        return GroupMember(
             state,
             primary=self.get(roles.primary_id, volume.uid),
             standby=self.get(roles.standby_id, volume.uid),
@@ -78,4 +78,4 @@ class Reports:
 
 
 def _error(report: SyncReport) -> str:
-    return report.copy.error or ("its disk has failed" if report.copy.disk is Disk.DISKLESS else "")
+    return report.copy.error or ("its disk has failed" if report.copy.disk is DrbdDisk.DISKLESS else "")

@@ -3,13 +3,13 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, Action, BaseChain, Field, Hook, Match, Rule, subnet
+from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Hook, Match, Rule, RuleAction, subnet
 
 _HOOKS: Mapping[str, Hook] = {"INPUT": "input", "OUTPUT": "output", "FORWARD": "forward"}
 #: The program behind a queue may accept anything.
 _ACTIONS = {
-    "ACCEPT": Action.ACCEPT, "NFQUEUE": Action.ACCEPT, "DROP": Action.DROP, "REJECT": Action.DROP,
-    "RETURN": Action.RETURN,
+    "ACCEPT": RuleAction.ACCEPT, "NFQUEUE": RuleAction.ACCEPT, "DROP": RuleAction.DROP, "REJECT": RuleAction.DROP,
+    "RETURN": RuleAction.RETURN,
 }  # fmt: skip
 _FIELDS: Mapping[str, Field] = {
     "-i": "iif", "-o": "oif", "-s": "saddr", "-d": "daddr", "-p": "protocol", "--sport": "sport",
@@ -43,11 +43,11 @@ def _rule(text: str, chains: Mapping[str, str]) -> Rule:
     for option, value, is_negated in _options(text):
         if option in ("-j", "-g"):
             if value in chains:
-                return Rule(tuple(matches), Action.JUMP if option == "-j" else Action.GOTO, value, text)
-            return Rule(tuple(matches), _ACTIONS.get(value, Action.CONTINUE), label=text)
+                return Rule(tuple(matches), RuleAction.JUMP if option == "-j" else RuleAction.GOTO, value, text)
+            return Rule(tuple(matches), _ACTIONS.get(value, RuleAction.CONTINUE), label=text)
         if option not in _NEUTRAL:
             matches.append(_match(option, value, is_negated))
-    return Rule((), Action.CONTINUE, label=text)
+    return Rule((), RuleAction.CONTINUE, label=text)
 
 
 def _options(text: str) -> Iterator[tuple[str, str, bool]]:

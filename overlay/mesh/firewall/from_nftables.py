@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, Action, BaseChain, Field, Match, Rule, address, subnet
+from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Match, Rule, RuleAction, address, subnet
 
 Json = Mapping[str, Any]
 
 #: The program behind a queue may accept anything, and so may a target of iptables.
 _ACTIONS = {
-    "accept": Action.ACCEPT, "queue": Action.ACCEPT, "drop": Action.DROP, "reject": Action.DROP,
-    "return": Action.RETURN, "jump": Action.JUMP, "goto": Action.GOTO, "continue": Action.CONTINUE,
+    "accept": RuleAction.ACCEPT, "queue": RuleAction.ACCEPT, "drop": RuleAction.DROP, "reject": RuleAction.DROP,
+    "return": RuleAction.RETURN, "jump": RuleAction.JUMP, "goto": RuleAction.GOTO, "continue": RuleAction.CONTINUE,
 }  # fmt: skip
 _FIELDS: Mapping[str, Field] = {
     "meta iif": "iif", "meta iifname": "iif", "meta oif": "oif", "meta oifname": "oif", "meta nfproto": "family",

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 from pyswarm.common.drbd.replication_network import REPLICATION_PORTS
 from pyswarm.overlay.mesh import names
-from pyswarm.overlay.mesh.firewall.rules import Action, BaseChain, Hook, Packet, Rule, address, drops, may_drop
+from pyswarm.overlay.mesh.firewall.rules import BaseChain, Hook, Packet, Rule, RuleAction, address, drops, may_drop
 from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR, RESOLVER_PORT, bridge_name
 from pyswarm.overlay.types.proxy import PROXY_UID
 
@@ -149,7 +149,7 @@ def _accept(chain: BaseChain, nftables: str, iptables: str) -> str:
     return f"-I {chain.name} {iptables} -j ACCEPT"
 
 
-class Block(NamedTuple):
+class BlockedTraffic(NamedTuple):
     """Traffic that a chain drops. Unless it ``is_fault``, the admin may well want that."""
 
     text: str
@@ -157,7 +157,7 @@ class Block(NamedTuple):
     is_fault: bool = True
 
 
-UNREADABLE_FILTER = Block(
+UNREADABLE_FILTER = BlockedTraffic(
     "iptables cannot read its table filter, which has rules made by nft, so published ports may fail",
     "run 'pyswarmd --remove-saved-rules', which moves your rules to the table saved_filter, and give them a table "
     "of their own in the rules that are loaded at boot",
@@ -175,13 +175,15 @@ def _remedy(chain: BaseChain, commands: Sequence[str]) -> str:
     return f"run '{script}', and add that to the rules that are loaded at boot"
 
 
-def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> Iterator[Block]:
+def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> Iterator[BlockedTraffic]:
     """What is dropped between the host and its containers, on a host whose daemon has made its `additions`."""
     openings = _WITH_REPLICATION if replicates else _OPENINGS
     for chain in chains:
         if shut := [each for each in openings if each.hook == chain.hook and _is_shut(chain, each)]:
             purposes = " and ".join(dict.fromkeys(each.purpose for each in shut))
-            yield Block(f"{chain} drops {purposes}", _remedy(chain, [_insertion(chain, each) for each in shut]))
+            yield BlockedTraffic(
+                f"{chain} drops {purposes}", _remedy(chain, [_insertion(chain, each) for each in shut])
+            )
 
 
 def _is_shut(chain: BaseChain, opening: Opening) -> bool:
@@ -191,7 +193,7 @@ def _is_shut(chain: BaseChain, opening: Opening) -> bool:
     return "docker_gwbridge" not in devices and any(drops(chain, each) for each in packets or [opening.packet])
 
 
-def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[Block]:
+def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[BlockedTraffic]:
     """What is dropped between containers and the host's ``interfaces``."""
     outside, inside = tuple(interfaces), (EGRESS_DEVICE,)
     packets: dict[str, Packet] = {
@@ -207,14 +209,16 @@ def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> It
                 for prefix in CONTAINER_BRIDGES
                 for way in "io"
             ]
-            yield Block(f"{chain} drops {' and '.join(shut)}", _remedy(chain, commands), len(shut) == len(packets))
+            yield BlockedTraffic(
+                f"{chain} drops {' and '.join(shut)}", _remedy(chain, commands), len(shut) == len(packets)
+            )
 
 
 def _has_engine_rules(chain: BaseChain) -> bool:
     return chain.name == "FORWARD" and "DOCKER" in chain.chains
 
 
-class Port(NamedTuple):
+class RequiredPort(NamedTuple):
     """A port that other hosts need, and the addresses of those that are known to."""
 
     number: int
@@ -225,10 +229,12 @@ class Port(NamedTuple):
         return f"{self.number}/{self.protocol}"
 
 
-def port_blocks(chains: Sequence[BaseChain], ports: Sequence[Port], interfaces: Sequence[str]) -> Iterator[Block]:
+def port_blocks(
+    chains: Sequence[BaseChain], ports: Sequence[RequiredPort], interfaces: Sequence[str]
+) -> Iterator[BlockedTraffic]:
     """The ports that are closed to one of their sources or, if none is known, to everybody."""
 
-    def closed_in(chain: BaseChain) -> list[Port]:
+    def closed_in(chain: BaseChain) -> list[RequiredPort]:
         return [port for port in ports if any(drops(chain, each) for each in _packets(port, interfaces))]
 
     for chain in chains:
@@ -236,12 +242,12 @@ def port_blocks(chains: Sequence[BaseChain], ports: Sequence[Port], interfaces: 
             continue
         text = f"does not let other hosts in on {', '.join(map(str, closed))}"
         if verb := next((verb for verb, changed in _with_ufw_rule(chain) if not closed_in(changed)), ""):
-            yield Block(f"ufw {text}", f"run '{'; '.join(f'ufw {verb} {port}' for port in closed)}'")
+            yield BlockedTraffic(f"ufw {text}", f"run '{'; '.join(f'ufw {verb} {port}' for port in closed)}'")
         else:
-            yield Block(f"{chain} {text}", _remedy(chain, list(_port_rules(chain, closed))))
+            yield BlockedTraffic(f"{chain} {text}", _remedy(chain, list(_port_rules(chain, closed))))
 
 
-def _packets(port: Port, interfaces: Sequence[str]) -> list[Packet]:
+def _packets(port: RequiredPort, interfaces: Sequence[str]) -> list[Packet]:
     packet: Packet = {**_INCOMING, "iif": tuple(interfaces), "protocol": (port.protocol,), "dport": (port.number,)}
     if port.protocol == "udp":  # WireGuard sends from its own port
         packet = {**packet, "sport": (*_NEW["sport"], port.number)}
@@ -251,12 +257,12 @@ def _packets(port: Port, interfaces: Sequence[str]) -> list[Packet]:
 def _with_ufw_rule(chain: BaseChain) -> Iterator[tuple[str, BaseChain]]:
     """The commands of ufw that add a rule, and the chain afterwards. They do not help against others' rules."""
     if (rules := chain.chains.get(_UFW_RULES)) is not None:
-        accept = Rule((), Action.ACCEPT)
+        accept = Rule((), RuleAction.ACCEPT)
         for verb, changed in (("allow", (*rules, accept)), ("prepend allow", (accept, *rules))):
             yield verb, chain._replace(chains={**chain.chains, _UFW_RULES: changed})
 
 
-def _port_rules(chain: BaseChain, ports: Sequence[Port]) -> Iterator[str]:
+def _port_rules(chain: BaseChain, ports: Sequence[RequiredPort]) -> Iterator[str]:
     for protocol in ("tcp", "udp"):
         if numbers := ",".join(str(port.number) for port in ports if port.protocol == protocol):
             elements = f"{{ {numbers.replace(',', ', ')} }}"

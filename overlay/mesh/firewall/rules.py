@@ -19,7 +19,7 @@ Hook = Literal["input", "output", "forward"]
 Packet = Mapping[Field, tuple[str | int, ...]]
 
 
-class Action(Enum):
+class RuleAction(Enum):
     """What a rule does with a packet that matches."""
 
     ACCEPT = auto()
@@ -45,7 +45,7 @@ class Rule(NamedTuple):
     """``label`` is the rule's text in iptables, and its comment in nftables, where it has a ``handle``."""
 
     matches: tuple[Match, ...]
-    action: Action
+    action: RuleAction
     target: str = ""
     label: str = ""
     handle: int = 0
@@ -59,7 +59,7 @@ class BaseChain(NamedTuple):
     table: str
     name: str
     hook: Hook
-    policy: Action
+    policy: RuleAction
     chains: Mapping[str, tuple[Rule, ...]]
     #: Whether only the process that made the table may change it.
     is_owned: bool = False
@@ -86,30 +86,30 @@ _LOOPBACK = subnet("127.0.0.0/8")
 
 def may_drop(chain: BaseChain, packet: Packet) -> bool:
     """Whether the chain drops or rejects some packets of this kind."""
-    return Action.DROP in _verdicts(chain, packet)
+    return RuleAction.DROP in _verdicts(chain, packet)
 
 
 def drops(chain: BaseChain, packet: Packet) -> bool:
     """Whether the chain drops or rejects all packets of this kind."""
-    return Action.ACCEPT not in _verdicts(chain, packet)
+    return RuleAction.ACCEPT not in _verdicts(chain, packet)
 
 
-def _verdicts(base: BaseChain, packet: Packet) -> set[Action]:
+def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
     @cache
-    def walk(name: str) -> frozenset[Action]:
-        found: set[Action] = set()
+    def walk(name: str) -> frozenset[RuleAction]:
+        found: set[RuleAction] = set()
         for rule in base.chains.get(name, ()):
             results = {_matches(match, packet) for match in rule.matches}
             if False in results:
                 continue
-            outcomes = walk(rule.target) if rule.action in (Action.JUMP, Action.GOTO) else {rule.action}
-            resumes = Action.RETURN if rule.action is Action.JUMP else Action.CONTINUE
+            outcomes = walk(rule.target) if rule.action in (RuleAction.JUMP, RuleAction.GOTO) else {rule.action}
+            resumes = RuleAction.RETURN if rule.action is RuleAction.JUMP else RuleAction.CONTINUE
             found |= outcomes - {resumes}
             if None not in results and resumes not in outcomes:
                 return frozenset(found)
-        return frozenset({*found, Action.RETURN})
+        return frozenset({*found, RuleAction.RETURN})
 
-    return {base.policy if verdict is Action.RETURN else verdict for verdict in walk(base.name)}
+    return {base.policy if verdict is RuleAction.RETURN else verdict for verdict in walk(base.name)}
 
 
 def _matches(match: Match, packet: Packet) -> bool | None:

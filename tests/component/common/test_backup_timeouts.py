@@ -8,7 +8,7 @@ import pytest
 from support.managers import eventually
 from support.virtual_clock import VirtualClock
 
-from pyswarm.common.backupstores.requests import Request
+from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.backupstores.rest import RETRY_FOR_S, serve_repository
 from pyswarm.common.errors import Unavailable
 from pyswarm.manager.volume_data.backupstores import relay
@@ -18,7 +18,7 @@ from pyswarm.proto.streams import PIECE_BYTES
 async def test_the_time_of_a_failed_attempt_does_not_end_the_retries() -> None:
     clock, attempts = VirtualClock(), count(1)
 
-    async def send(_request: Request, _body: bytes) -> bytes:
+    async def send(_request: StoreRequest, _body: bytes) -> bytes:
         await clock.sleep(2 * RETRY_FOR_S)
         if next(attempts) < 4:
             raise Unavailable("the connection broke")

@@ -14,7 +14,7 @@ from pyswarm.common.errors import PermissionDenied, Unavailable
 from pyswarm.common.security.tls import SERVER_OPTIONS, peer_identity
 from pyswarm.common.types import NodeState, NodeStatus
 from pyswarm.daemon.membership.leaving import (
-    Reachability,
+    ReachedManagers,
     leave_raft,
     leave_refusal,
     leave_warning,
@@ -41,21 +41,21 @@ UNTOLD = (
     ("reach", "text"),
     [
         (
-            Reachability(0, 1),
+            ReachedManagers(0, 1),
             "Removing the last manager erases all current state of the swarm. "
             "Use `--force` to ignore this message.",
         ),
-        (Reachability(1, 2), ONLY_WAY + SUPPRESS),
-        (Reachability(0, 2), f"Removing this node leaves 0 managers out of 2. {LOST}{ONLY_WAY}{SUPPRESS}"),
-        (Reachability(2, 3), ONLY_WAY + SUPPRESS),
-        (Reachability(1, 3), f"Removing this node leaves 1 managers out of 3. {LOST}{ONLY_WAY}{SUPPRESS}"),
-        (Reachability(2, 4), ONLY_WAY + SUPPRESS),
-        (Reachability(2, 5), f"Removing this node leaves 2 managers out of 5. {LOST}{ONLY_WAY}{SUPPRESS}"),
+        (ReachedManagers(1, 2), ONLY_WAY + SUPPRESS),
+        (ReachedManagers(0, 2), f"Removing this node leaves 0 managers out of 2. {LOST}{ONLY_WAY}{SUPPRESS}"),
+        (ReachedManagers(2, 3), ONLY_WAY + SUPPRESS),
+        (ReachedManagers(1, 3), f"Removing this node leaves 1 managers out of 3. {LOST}{ONLY_WAY}{SUPPRESS}"),
+        (ReachedManagers(2, 4), ONLY_WAY + SUPPRESS),
+        (ReachedManagers(2, 5), f"Removing this node leaves 2 managers out of 5. {LOST}{ONLY_WAY}{SUPPRESS}"),
         (None, ONLY_WAY + SUPPRESS),
     ],
 )
 def test_without_force_a_manager_may_not_leave_and_the_error_says_what_would_happen(
-    reach: Reachability | None, text: str
+    reach: ReachedManagers | None, text: str
 ) -> None:
     assert leave_refusal(reach) == PARTICIPATES + text
 
@@ -63,20 +63,20 @@ def test_without_force_a_manager_may_not_leave_and_the_error_says_what_would_hap
 @pytest.mark.parametrize(
     ("reach", "counted_out", "text"),
     [
-        (Reachability(2, 3), True, ""),
-        (Reachability(1, 2), True, ""),
-        (Reachability(1, 3), True, f"Removing this node leaves 1 managers out of 3. {LOST}{ONLY_WAY}"),
-        (Reachability(2, 3), False, UNTOLD),
+        (ReachedManagers(2, 3), True, ""),
+        (ReachedManagers(1, 2), True, ""),
+        (ReachedManagers(1, 3), True, f"Removing this node leaves 1 managers out of 3. {LOST}{ONLY_WAY}"),
+        (ReachedManagers(2, 3), False, UNTOLD),
         # The other manager decides alone only if this one does not count.
-        (Reachability(1, 2), False, f"Removing this node leaves 1 managers out of 2. {LOST}{ONLY_WAY}"),
-        (Reachability(2, 4), True, ""),
-        (Reachability(2, 4), False, f"Removing this node leaves 2 managers out of 4. {LOST}{ONLY_WAY}"),
+        (ReachedManagers(1, 2), False, f"Removing this node leaves 1 managers out of 2. {LOST}{ONLY_WAY}"),
+        (ReachedManagers(2, 4), True, ""),
+        (ReachedManagers(2, 4), False, f"Removing this node leaves 2 managers out of 4. {LOST}{ONLY_WAY}"),
         (None, True, ""),
         (None, False, f"{UNTOLD} Whether they are a quorum without it could not be found out."),
     ],
 )
 def test_a_manager_that_leaves_with_force_warns_about_the_remaining_quorum(
-    reach: Reachability | None, counted_out: bool, text: str
+    reach: ReachedManagers | None, counted_out: bool, text: str
 ) -> None:
     assert leave_warning("n1", reach, counted_out=counted_out) == text
 
@@ -105,17 +105,17 @@ async def give_up(cluster: TestCluster, number: int) -> None:
 async def test_reachable_managers_are_counted_by_the_nodes_own_manager_or_by_another() -> None:
     async with running_cluster(3) as cluster:
         node, identity = membership(cluster, own=2), cluster.managers[2].identity
-        assert await managers_reached(identity, node) == Reachability(2, 3)
+        assert await managers_reached(identity, node) == ReachedManagers(2, 3)
         await give_up(cluster, 1)
-        assert await managers_reached(identity, node) == Reachability(1, 3)
+        assert await managers_reached(identity, node) == ReachedManagers(1, 3)
         await cluster.managers[2].server.stop(grace=None)
-        assert await managers_reached(identity, node) == Reachability(1, 3)
+        assert await managers_reached(identity, node) == ReachedManagers(1, 3)
 
 
 async def test_managers_on_later_pages_of_the_list_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replies, "PAGE_BYTES", 1)
     async with running_cluster(3) as cluster:
-        assert await managers_reached(cluster.managers[0].identity, membership(cluster)) == Reachability(2, 3)
+        assert await managers_reached(cluster.managers[0].identity, membership(cluster)) == ReachedManagers(2, 3)
 
 
 async def test_reachable_managers_are_counted_even_without_a_leader() -> None:
@@ -123,7 +123,7 @@ async def test_reachable_managers_are_counted_even_without_a_leader() -> None:
         node, identity = membership(cluster), cluster.managers[0].identity
         await give_up(cluster, 1)
         cluster.raft.leader = None
-        assert await managers_reached(identity, node) == Reachability(1, 3)
+        assert await managers_reached(identity, node) == ReachedManagers(1, 3)
         for manager in cluster.managers:
             await manager.server.stop(grace=None)
         assert await managers_reached(identity, node) is None

@@ -18,7 +18,7 @@ from support.whole_manager import whole_manager
 from pyswarm.common.runtime.metrics import serve_child_metrics
 from pyswarm.daemon.membership.running import register_expiry
 from pyswarm.daemon.metricsserver import MetricsServer
-from pyswarm.daemon.options import Options
+from pyswarm.daemon.options import DaemonOptions
 
 DAY_S = 86_400
 
@@ -106,7 +106,9 @@ async def test_services_are_named_only_with_a_token_or_on_request(
     Gauge("pyswarm_other", "One", registry=managers).set(1)
     child = await serve_child_metrics(managers, str(tmp_path / "m"))
     (tmp_path / "token").write_text("secret")
-    options = Options(service_metrics=setting, metrics_token_file=str(tmp_path / "token") if has_token else "")
+    options = DaemonOptions(
+        service_metrics=setting, metrics_token_file=str(tmp_path / "token") if has_token else ""
+    )
     server = MetricsServer(
         own,
         lambda: {"manager": tmp_path / "m"},
@@ -169,7 +171,10 @@ async def test_without_their_names_volumes_keep_their_series(
 
 @pytest.mark.parametrize("setting", ["on", "off"])
 async def test_the_leader_computes_only_what_the_port_serves(tmp_path: Path, setting: str) -> None:
-    collectors, serves = CollectorRegistry(), Options(service_metrics=setting).host_settings.serves_service_metrics
+    collectors, serves = (
+        CollectorRegistry(),
+        DaemonOptions(service_metrics=setting).host_settings.serves_service_metrics,
+    )
     async with whole_manager(tmp_path, collectors=collectors, serves_service_metrics=serves):
         names = {metric.name for metric in collectors.collect()}
     assert ("pyswarm_raft_is_leader" in names, "pyswarm_node_up" in names) == (True, setting == "on")

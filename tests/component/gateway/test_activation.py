@@ -16,7 +16,7 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.system.listener import bind_socket
 from pyswarm.daemon.controlserver import serve_node_control
 from pyswarm.daemon.gateway import Gateway
-from pyswarm.daemon.options import Options
+from pyswarm.daemon.options import DaemonOptions
 from pyswarm.daemon.state import Folders
 from pyswarm.gateway.local_listener import LocalListener
 
@@ -31,7 +31,7 @@ async def ping(path: Path) -> bytes:
 
 
 async def test_an_idle_gateway_ends_and_comes_back_and_a_managers_stays_longer(tmp_path: Path) -> None:
-    options = Options(data_dir=str(tmp_path), run_dir=str(tmp_path))
+    options = DaemonOptions(data_dir=str(tmp_path), run_dir=str(tmp_path))
     folders, node = Folders(options.data_dir, options.run_dir), FakeNode("unix:///nonexistent.sock")
     node.state = replace(node.state, local_state="active", role="worker")
     pid_file, for_containers = tmp_path / "gateway.pid", tmp_path / "containers.sock"
@@ -61,7 +61,7 @@ async def test_an_idle_gateway_ends_and_comes_back_and_a_managers_stays_longer(t
 
 
 async def test_a_client_is_told_when_the_gateway_does_not_start(tmp_path: Path) -> None:
-    options = Options(data_dir=str(tmp_path), run_dir=str(tmp_path))
+    options = DaemonOptions(data_dir=str(tmp_path), run_dir=str(tmp_path))
     api_socket = Folders(options.data_dir, options.run_dir).api_socket
     with bind_socket(tmp_path / "containers.sock") as containers:
         gateway = Gateway(options, containers, idle_s="no number")

@@ -9,7 +9,7 @@ import pytest
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.reachability import service
-from pyswarm.overlay.reachability.plan import Probe
+from pyswarm.overlay.reachability.plan import RouteProbe
 from pyswarm.overlay.types.network import LocalNetwork
 
 NEAR, FAR = "192.0.2.2", "198.51.100.2"
@@ -18,7 +18,7 @@ NEAR, FAR = "192.0.2.2", "198.51.100.2"
 async def test_one_thread_probes_all_networks(monkeypatch: pytest.MonkeyPatch) -> None:
     calls = []
 
-    def answering(probes: Sequence[Probe], _timeout_s: float) -> dict[Probe, frozenset[str]]:
+    def answering(probes: Sequence[RouteProbe], _timeout_s: float) -> dict[RouteProbe, frozenset[str]]:
         calls.append(len(probes))
         return {probe: probe.hosts - {FAR} for probe in probes}
 
@@ -26,7 +26,7 @@ async def test_one_thread_probes_all_networks(monkeypatch: pytest.MonkeyPatch) -
     networks, routes = [], dict[int, Any]()
     for n in range(40):
         hosts = frozenset({FAR, NEAR} if n else {FAR})
-        probe = Probe("eth0", f"10.0.{n}.254", f"10.0.{n}.1", 49153, 4789, 1450, hosts)
+        probe = RouteProbe("eth0", f"10.0.{n}.254", f"10.0.{n}.1", 49153, 4789, 1450, hosts)
         routes[n] = SimpleNamespace(probe=probe, direct=frozenset(), error="")
         networks.append(
             LocalNetwork(

@@ -129,11 +129,11 @@ async def test_the_outcome_of_a_call_is_unknown_if_the_stream_breaks_after_sendi
 async def test_a_call_is_not_sent_again_if_the_server_fails_a_stream_that_it_accepted(
     echo: EchoServer, calls: Multiplexer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fail(_peer: peers.Peer) -> None:
+    async def fail(_peer: peers.PeerStreams) -> None:
         await eventually(lambda: echo.running, "the call runs")
         raise Unavailable("the server has failed")
 
-    monkeypatch.setattr(peers.Peer, "room_to_read", fail)
+    monkeypatch.setattr(peers.PeerStreams, "room_to_read", fail)
     exc = await refusal(calls.call("Wait", b"", 10))
     assert (echo.shared, echo.alone) == (["Wait"], [])
     assert not was_never_sent(exc)

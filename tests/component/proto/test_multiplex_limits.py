@@ -117,7 +117,7 @@ class OneCall:
 
 
 async def test_answers_that_nobody_reads_do_not_block_a_nodes_other_streams() -> None:
-    peer, busy, idle = peers.Peer(), OneCall(busy=True), OneCall(busy=False)
+    peer, busy, idle = peers.PeerStreams(), OneCall(busy=True), OneCall(busy=False)
     peer.open(busy)
     peer.open(idle)
     peer.charged_bytes = peers.MAX_UNREAD_BYTES

@@ -42,7 +42,7 @@ from pyswarm.gateway.auth.callers import Callers
 from pyswarm.manager.access.users import authority
 from pyswarm.manager.ca import sign_node_certificate
 from pyswarm.overlay.etcd.client import prefix_end
-from pyswarm.overlay.etcd.codec import Keys
+from pyswarm.overlay.etcd.codec import KeyLayout
 from pyswarm.proto.control.client import ControlClient
 from pyswarm.proto.errors import ERROR_KEY, SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import (
@@ -70,7 +70,7 @@ REQUESTS = {
     for method in service.methods
 }
 #: What etcd's clients send to read the overlay's map.
-WHOLE_MAP = {"key": Keys().root, "range_end": prefix_end(Keys().root)}
+WHOLE_MAP = {"key": KeyLayout().root, "range_end": prefix_end(KeyLayout().root)}
 OF_ETCD = {
     "/etcdserverpb.KV/Range": rpc_pb2.RangeRequest(**WHOLE_MAP).SerializeToString(),
     "/etcdserverpb.Watch/Watch": rpc_pb2.WatchRequest(create_request=WHOLE_MAP).SerializeToString(),

@@ -5,16 +5,16 @@ from functools import cache
 
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.drbd.decisions import Step, may_start_task, next_step, shared_secret
+from pyswarm.agent.volumes.drbd.decisions import DrbdStep, may_start_task, next_step, shared_secret
 from pyswarm.common.types.synchronous import (
-    Connection,
-    Disk,
+    DrbdConnection,
+    DrbdDisk,
     FenceRequest,
+    FenceVerdict,
     Intent,
     Role,
     Stage,
     SyncReport,
-    Verdict,
 )
 from pyswarm.manager.volume_data.roles import decisions
 from support.failover_model import drbd
@@ -38,10 +38,10 @@ from support.failover_model.world import (
 
 Outages = frozenset[tuple[Outage, int]]
 _UNREACHABLE = frozenset({Outage.POWER, Outage.DAEMON, Outage.NETWORK})
-_CONNECTS = (Step.CONNECT, Step.CONNECT_AS_STANDBY)
-_PROMOTIONS = (Step.PROMOTE, Step.FORCE_PROMOTE)
+_CONNECTS = (DrbdStep.CONNECT, DrbdStep.CONNECT_AS_STANDBY)
+_PROMOTIONS = (DrbdStep.PROMOTE, DrbdStep.FORCE_PROMOTE)
 #: Other events may come between the choice of these steps and their effect.
-_IN_TWO_PARTS = (*_CONNECTS, *_PROMOTIONS, Step.DISCONNECT)
+_IN_TWO_PARTS = (*_CONNECTS, *_PROMOTIONS, DrbdStep.DISCONNECT)
 
 
 def actions(world: World) -> Iterator[tuple[str, World]]:
@@ -116,7 +116,7 @@ def _of_volume(volume: Volume, outages: Outages) -> list[tuple[str, Volume]]:
     return [(text, new) for text, new in (*messages, *kernels, *agents) if new != volume]
 
 
-def ask(volume: Volume, host: int, *, is_for_connect: bool) -> tuple[Volume, Verdict]:
+def ask(volume: Volume, host: int, *, is_for_connect: bool) -> tuple[Volume, FenceVerdict]:
     """The managers get a request."""
     request = FenceRequest(is_for_connect=is_for_connect, generation=volume.agents[host].roles.generation)
     record, verdict = decisions.fence(volume.record, NODES[host], request)
@@ -131,17 +131,20 @@ def receive(volume: Volume, host: int, report: SyncReport) -> Volume:
 
 def _kernel(volume: Volume, host: int, outages: Outages, can_ask: bool) -> Iterator[tuple[str, Volume]]:
     devices, me = volume.devices, volume.devices[host]
-    if me.connection is Connection.CONNECTED and me.peer == NO_PEER:
-        yield "DRBD loses its peer", replace(volume, devices=drbd.disconnect(devices, host, Connection.CONNECTING))
+    if me.connection is DrbdConnection.CONNECTED and me.peer == NO_PEER:
+        yield (
+            "DRBD loses its peer",
+            replace(volume, devices=drbd.disconnect(devices, host, DrbdConnection.CONNECTING)),
+        )
     if me.handler is Handler.GRANTED:
         yield "the handler exits with 4", replace(volume, devices=drbd.handler_exits(devices, host))
     if me.handler is Handler.ASKING and can_ask:
         new, verdict = ask(volume, host, is_for_connect=False)
         # During a promotion the handler gives up, so that the agent can report.
-        if verdict is not Verdict.RETRY or me.role is not Role.PRIMARY:
-            handler = Handler.GRANTED if verdict is Verdict.GRANTED else Handler.NONE
+        if verdict is not FenceVerdict.RETRY or me.role is not Role.PRIMARY:
+            handler = Handler.GRANTED if verdict is FenceVerdict.GRANTED else Handler.NONE
             yield f"the handler gets {verdict}", replace(new, devices=drbd.changed(devices, host, handler=handler))
-    if me.connection is Connection.CONNECTING and devices[me.address].connection is Connection.CONNECTING:
+    if me.connection is DrbdConnection.CONNECTING and devices[me.address].connection is DrbdConnection.CONNECTING:
         blocking = (Outage.NETWORK, Outage.REPLICATION)
         if not any(kind in blocking and each in (host, me.address) for kind, each in outages):
             yield "handshake", replace(volume, devices=drbd.handshake(devices, host, me.address))
@@ -178,72 +181,72 @@ def _agent(volume: Volume, host: int, can_ask: bool, has_bad_disk: bool) -> Iter
             "a task mounts the image",
             replace(volume, devices=drbd.changed(volume.devices, host, is_mounted=True)),
         )
-    step = Step.WAIT if order is None else next_step(NODES[host], order, copy)
+    step = DrbdStep.WAIT if order is None else next_step(NODES[host], order, copy)
     if step in _CONNECTS:
         if can_ask:
             new, verdict = ask(volume, host, is_for_connect=True)
             yield (
                 f"may it connect? {verdict}",
-                with_agent(new, host, step=step if verdict is Verdict.GRANTED else None),
+                with_agent(new, host, step=step if verdict is FenceVerdict.GRANTED else None),
             )
     elif step in _IN_TWO_PARTS:
         yield f"chooses {step}", with_agent(volume, host, step=step)
-    elif has_bad_disk and step in (Step.UP, Step.CREATE_METADATA):
+    elif has_bad_disk and step in (DrbdStep.UP, DrbdStep.CREATE_METADATA):
         yield f"{step} fails", with_agent(volume, host, has_failed=True)
     else:
         yield str(step), _carry_out(with_agent(volume, host, has_failed=False), host, step)
 
 
-def _carry_out(volume: Volume, host: int, step: Step) -> Volume:
+def _carry_out(volume: Volume, host: int, step: DrbdStep) -> Volume:
     agent, devices = volume.agents[host], volume.devices
     blank = put(devices, host, Device(has_all=devices[host].has_all))
     match step:
-        case Step.SAVE_ROLES:
+        case DrbdStep.SAVE_ROLES:
             assert agent.order is not None
             return with_agent(volume, host, roles=agent.order.roles)
-        case Step.CREATE_METADATA:
+        case DrbdStep.CREATE_METADATA:
             volume = with_agent(volume, host, has_image=True, metadata_generation=agent.roles.generation)
             return replace(volume, devices=blank)
-        case Step.REMOVE_METADATA:
+        case DrbdStep.REMOVE_METADATA:
             return replace(with_agent(volume, host, metadata_generation=0), devices=blank)
-        case Step.REMOVE_COPY | Step.SET_ASIDE:
+        case DrbdStep.REMOVE_COPY | DrbdStep.SET_ASIDE:
             volume = with_agent(volume, host, has_image=False, metadata_generation=0)
             return replace(volume, devices=put(devices, host, Device()))
-        case Step.CONNECT | Step.CONNECT_AS_STANDBY:
-            is_standby = step is Step.CONNECT_AS_STANDBY
+        case DrbdStep.CONNECT | DrbdStep.CONNECT_AS_STANDBY:
+            is_standby = step is DrbdStep.CONNECT_AS_STANDBY
             devices = drbd.changed(
                 devices,
                 host,
-                connection=Connection.CONNECTING,
+                connection=DrbdConnection.CONNECTING,
                 address=NODES.index(agent.roles.primary_id if is_standby else agent.roles.standby_id),
                 secret=shared_secret("", agent.roles),
                 discards=is_standby,
             )
             return replace(volume, devices=devices)
-        case Step.PROMOTE | Step.FORCE_PROMOTE if agent.order and agent.order.counter:
+        case DrbdStep.PROMOTE | DrbdStep.FORCE_PROMOTE if agent.order and agent.order.counter:
             volume = with_agent(volume, host, is_overruled=False)
     return replace(volume, devices=_run(devices, host, step))
 
 
-def _run(devices: drbd.Devices, host: int, step: Step) -> drbd.Devices:
+def _run(devices: drbd.Devices, host: int, step: DrbdStep) -> drbd.Devices:
     match step:
-        case Step.UP:
+        case DrbdStep.UP:
             return drbd.attach(devices, host)
-        case Step.DOWN:
-            if devices[host].role is Role.PRIMARY and devices[host].disk is not Disk.DISKLESS:
+        case DrbdStep.DOWN:
+            if devices[host].role is Role.PRIMARY and devices[host].disk is not DrbdDisk.DISKLESS:
                 devices = drbd.changed(devices, host, role=Role.SECONDARY)
             return drbd.down(devices, host)
-        case Step.DISCONNECT:
-            return drbd.disconnect(devices, host, Connection.STANDALONE)
-        case Step.PROMOTE | Step.FORCE_PROMOTE:
-            return drbd.promote(devices, host, force=step is Step.FORCE_PROMOTE)
-        case Step.DEMOTE:
+        case DrbdStep.DISCONNECT:
+            return drbd.disconnect(devices, host, DrbdConnection.STANDALONE)
+        case DrbdStep.PROMOTE | DrbdStep.FORCE_PROMOTE:
+            return drbd.promote(devices, host, force=step is DrbdStep.FORCE_PROMOTE)
+        case DrbdStep.DEMOTE:
             return drbd.changed(devices, host, role=Role.SECONDARY)
-        case Step.MOUNT | Step.UNMOUNT | Step.EVICT:
-            return drbd.changed(devices, host, is_mounted=step is Step.MOUNT)
-        case Step.DETACH:
+        case DrbdStep.MOUNT | DrbdStep.UNMOUNT | DrbdStep.EVICT:
+            return drbd.changed(devices, host, is_mounted=step is DrbdStep.MOUNT)
+        case DrbdStep.DETACH:
             return drbd.detach(devices, host)
-        case Step.RESUME_IO:
+        case DrbdStep.RESUME_IO:
             return drbd.changed(devices, host, is_suspended=False)
-    assert step is Step.WAIT
+    assert step is DrbdStep.WAIT
     return devices

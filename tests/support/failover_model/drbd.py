@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.types.synchronous import Connection, Disk, Role
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdDisk, Role
 
-BEHIND = (Disk.INCONSISTENT, Disk.OUTDATED)
-WITHOUT_DISK = (Disk.UNKNOWN, Disk.DISKLESS)
+BEHIND = (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED)
+WITHOUT_DISK = (DrbdDisk.UNKNOWN, DrbdDisk.DISKLESS)
 NO_PEER = -1
 
 
@@ -32,14 +32,14 @@ class Device(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
     has_all: bool = False
     #: In the metadata: the UUIDs, oldest first, and the flags.
     uuids: tuple[int, ...] = ()
-    saved_disk: Disk = Disk.INCONSISTENT
+    saved_disk: DrbdDisk = DrbdDisk.INCONSISTENT
     saved_peer_outdated: bool = False
     saved_primary: bool = False
 
     role: Role = Role.DOWN
-    connection: Connection = Connection.STANDALONE
-    disk: Disk = Disk.UNKNOWN
-    peer_disk: Disk = Disk.UNKNOWN
+    connection: DrbdConnection = DrbdConnection.STANDALONE
+    disk: DrbdDisk = DrbdDisk.UNKNOWN
+    peer_disk: DrbdDisk = DrbdDisk.UNKNOWN
     is_suspended: bool = False
     is_mounted: bool = False
     handler: Handler = Handler.NONE
@@ -62,7 +62,7 @@ def changed(devices: Devices, host: int, **fields: Any) -> Devices:
     if new.disk not in WITHOUT_DISK:
         new = replace(
             new,
-            saved_disk=new.disk if new.disk in BEHIND else Disk.CONSISTENT,
+            saved_disk=new.disk if new.disk in BEHIND else DrbdDisk.CONSISTENT,
             saved_peer_outdated=new.peer_disk in BEHIND,
             saved_primary=new.role is Role.PRIMARY
             or (new.saved_primary and devices[host].role is not Role.PRIMARY),
@@ -87,43 +87,45 @@ def down(devices: Devices, host: int) -> Devices:
 def attach(devices: Devices, host: int) -> Devices:
     """``drbd_adm_attach``."""
     me = devices[host]
-    disk = Disk.UP_TO_DATE if me.saved_disk is Disk.CONSISTENT and me.saved_peer_outdated else me.saved_disk
-    peer_disk = Disk.OUTDATED if me.saved_peer_outdated else Disk.UNKNOWN
+    disk = (
+        DrbdDisk.UP_TO_DATE if me.saved_disk is DrbdDisk.CONSISTENT and me.saved_peer_outdated else me.saved_disk
+    )
+    peer_disk = DrbdDisk.OUTDATED if me.saved_peer_outdated else DrbdDisk.UNKNOWN
     return changed(devices, host, role=Role.SECONDARY, disk=disk, peer_disk=peer_disk)
 
 
 def detach(devices: Devices, host: int) -> Devices:
     """The disk fails or is detached. Neither side calls the handler, and the metadata has no trace of it."""
     me = devices[host]
-    devices = changed(devices, host, disk=Disk.DISKLESS, exposed=me.uuids if me.role is Role.PRIMARY else ())
-    return devices if me.peer == NO_PEER else changed(devices, me.peer, peer_disk=Disk.DISKLESS)
+    devices = changed(devices, host, disk=DrbdDisk.DISKLESS, exposed=me.uuids if me.role is Role.PRIMARY else ())
+    return devices if me.peer == NO_PEER else changed(devices, me.peer, peer_disk=DrbdDisk.DISKLESS)
 
 
-def disconnect(devices: Devices, host: int, to: Connection) -> Devices:
+def disconnect(devices: Devices, host: int, to: DrbdConnection) -> Devices:
     """``conn_disconnect`` and ``sanitize_state``: a primary freezes unless it knows that the peer is behind."""
     me = devices[host]
     devices = changed(cut(devices, host), host, connection=to)
-    if to is Connection.STANDALONE:
+    if to is DrbdConnection.STANDALONE:
         devices = changed(devices, host, secret="", discards=False, address=NO_PEER)
-    if me.connection is not Connection.CONNECTED or me.peer_disk in BEHIND:
+    if me.connection is not DrbdConnection.CONNECTED or me.peer_disk in BEHIND:
         return devices
-    if me.role is Role.PRIMARY and me.disk is Disk.UP_TO_DATE:
-        return changed(devices, host, peer_disk=Disk.UNKNOWN, is_suspended=True, handler=Handler.ASKING)
-    return changed(devices, host, peer_disk=Disk.UNKNOWN)
+    if me.role is Role.PRIMARY and me.disk is DrbdDisk.UP_TO_DATE:
+        return changed(devices, host, peer_disk=DrbdDisk.UNKNOWN, is_suspended=True, handler=Handler.ASKING)
+    return changed(devices, host, peer_disk=DrbdDisk.UNKNOWN)
 
 
 def outdate_by_hand(devices: Devices, host: int) -> Devices:
     """A plain ``drbdadm disconnect`` on a secondary outdates its disk, and calls no handler."""
     peer = devices[host].peer
-    devices = changed(changed(devices, host, disk=Disk.OUTDATED), peer, peer_disk=Disk.OUTDATED)
-    return disconnect(disconnect(devices, host, Connection.STANDALONE), peer, Connection.CONNECTING)
+    devices = changed(changed(devices, host, disk=DrbdDisk.OUTDATED), peer, peer_disk=DrbdDisk.OUTDATED)
+    return disconnect(disconnect(devices, host, DrbdConnection.STANDALONE), peer, DrbdConnection.CONNECTING)
 
 
 def handler_exits(devices: Devices, host: int) -> Devices:
     """``conn_try_outdate_peer`` after exit code 4. A promotion that has called the handler completes."""
-    devices = changed(devices, host, handler=Handler.NONE, peer_disk=Disk.OUTDATED, is_suspended=False)
-    has_disk = devices[host].disk in (Disk.CONSISTENT, Disk.UP_TO_DATE)
-    return changed(devices, host, role=Role.PRIMARY, disk=Disk.UP_TO_DATE) if has_disk else devices
+    devices = changed(devices, host, handler=Handler.NONE, peer_disk=DrbdDisk.OUTDATED, is_suspended=False)
+    has_disk = devices[host].disk in (DrbdDisk.CONSISTENT, DrbdDisk.UP_TO_DATE)
+    return changed(devices, host, role=Role.PRIMARY, disk=DrbdDisk.UP_TO_DATE) if has_disk else devices
 
 
 def promote(devices: Devices, host: int, *, force: bool) -> Devices:
@@ -131,11 +133,11 @@ def promote(devices: Devices, host: int, *, force: bool) -> Devices:
     me = devices[host]
     if me.disk in WITHOUT_DISK or (me.peer != NO_PEER and devices[me.peer].role is Role.PRIMARY):
         return devices
-    if me.connection is Connection.CONNECTED:
+    if me.connection is DrbdConnection.CONNECTED:
         return changed(devices, host, role=Role.PRIMARY) if me.peer != NO_PEER else devices
     if force:
-        return changed(devices, host, role=Role.PRIMARY, disk=Disk.UP_TO_DATE, peer_disk=Disk.OUTDATED)
-    if me.disk is Disk.UP_TO_DATE and me.peer_disk in BEHIND:
+        return changed(devices, host, role=Role.PRIMARY, disk=DrbdDisk.UP_TO_DATE, peer_disk=DrbdDisk.OUTDATED)
+    if me.disk is DrbdDisk.UP_TO_DATE and me.peer_disk in BEHIND:
         return changed(devices, host, role=Role.PRIMARY)
     return devices if me.disk in BEHIND else changed(devices, host, handler=Handler.ASKING)
 
@@ -143,21 +145,21 @@ def promote(devices: Devices, host: int, *, force: bool) -> Devices:
 def handshake(devices: Devices, one: int, other: int) -> Devices:
     """``drbd_sync_handshake`` of two hosts that are connecting. If they disagree, both become StandAlone."""
     a, b = devices[one], devices[other]
-    refused = disconnect(disconnect(devices, one, Connection.STANDALONE), other, Connection.STANDALONE)
+    refused = disconnect(disconnect(devices, one, DrbdConnection.STANDALONE), other, DrbdConnection.STANDALONE)
     if a.secret != b.secret or a.role is b.role is Role.PRIMARY:
         return refused
     source = NO_PEER
-    if Disk.DISKLESS in (a.disk, b.disk):
+    if DrbdDisk.DISKLESS in (a.disk, b.disk):
         for me, peer in ((a, b), (b, a)):
-            if me.role is Role.PRIMARY and me.disk is Disk.DISKLESS and me.exposed != peer.uuids:
+            if me.role is Role.PRIMARY and me.disk is DrbdDisk.DISKLESS and me.exposed != peer.uuids:
                 return refused
     elif (found := _source(a, b)) is None:
         return refused
     elif found:
         source, target = (one, other) if found > 0 else (other, one)
-        if devices[target].role is Role.PRIMARY or devices[source].disk is Disk.INCONSISTENT:
+        if devices[target].role is Role.PRIMARY or devices[source].disk is DrbdDisk.INCONSISTENT:
             return refused
-        devices = changed(devices, target, disk=Disk.INCONSISTENT, has_all=False)
+        devices = changed(devices, target, disk=DrbdDisk.INCONSISTENT, has_all=False)
     for host, peer_host in ((one, other), (other, one)):
         # "D_CONSISTENT and D_OUTDATED vanish when we get connected", even to a peer without a disk.
         disk, peer_disk = (_vanished(devices[each].disk) for each in (host, peer_host))
@@ -165,7 +167,7 @@ def handshake(devices: Devices, one: int, other: int) -> Devices:
         devices = changed(
             devices,
             host,
-            connection=Connection.CONNECTED,
+            connection=DrbdConnection.CONNECTED,
             peer=peer_host,
             disk=disk,
             peer_disk=peer_disk,
@@ -176,16 +178,16 @@ def handshake(devices: Devices, one: int, other: int) -> Devices:
     return devices
 
 
-def _vanished(disk: Disk) -> Disk:
-    return Disk.UP_TO_DATE if disk in (Disk.CONSISTENT, Disk.OUTDATED) else disk
+def _vanished(disk: DrbdDisk) -> DrbdDisk:
+    return DrbdDisk.UP_TO_DATE if disk in (DrbdDisk.CONSISTENT, DrbdDisk.OUTDATED) else disk
 
 
 def _source(a: Device, b: Device) -> int | None:
     """``drbd_uuid_compare``: 1 if ``a`` sends, -1 if ``b`` does, 0 if they are equal, None for a conflict."""
     if a.uuids and b.uuids and a.uuids[0] != b.uuids[0]:
         return None
-    if (a.disk is Disk.INCONSISTENT) != (b.disk is Disk.INCONSISTENT):
-        return -1 if a.disk is Disk.INCONSISTENT else 1
+    if (a.disk is DrbdDisk.INCONSISTENT) != (b.disk is DrbdDisk.INCONSISTENT):
+        return -1 if a.disk is DrbdDisk.INCONSISTENT else 1
     if a.uuids == b.uuids:
         return _has_crashed(a) - _has_crashed(b)
     if a.uuids[: len(b.uuids)] == b.uuids:
@@ -205,14 +207,16 @@ def resynchronize(devices: Devices, host: int) -> Devices | None:
     if me.peer == NO_PEER:
         return None
     peer = devices[me.peer]
-    if me.disk is Disk.INCONSISTENT and peer.disk is Disk.UP_TO_DATE:
+    if me.disk is DrbdDisk.INCONSISTENT and peer.disk is DrbdDisk.UP_TO_DATE:
         # Only the first UUID is kept, so that equal situations are equal states.
         uuids = peer.uuids[:1]
         devices = tuple(replace(each, uuids=(-1,)) if each.uuids else each for each in devices)
         devices = changed(devices, me.peer, uuids=uuids, saved_primary=False)
-        return changed(devices, host, disk=Disk.UP_TO_DATE, uuids=uuids, has_all=peer.has_all, saved_primary=False)
-    if me.peer_disk is Disk.INCONSISTENT and peer.disk is Disk.UP_TO_DATE:
-        return changed(devices, host, peer_disk=Disk.UP_TO_DATE)
+        return changed(
+            devices, host, disk=DrbdDisk.UP_TO_DATE, uuids=uuids, has_all=peer.has_all, saved_primary=False
+        )
+    if me.peer_disk is DrbdDisk.INCONSISTENT and peer.disk is DrbdDisk.UP_TO_DATE:
+        return changed(devices, host, peer_disk=DrbdDisk.UP_TO_DATE)
     return None
 
 
@@ -222,11 +226,11 @@ def written_disks(devices: Devices, host: int) -> tuple[int, ...]:
     if me.role is Role.DOWN:
         return (host,) if me.is_mounted else ()
     waits_for_peer = (
-        me.connection is Connection.CONNECTED and me.peer == NO_PEER and me.peer_disk is not Disk.DISKLESS
+        me.connection is DrbdConnection.CONNECTED and me.peer == NO_PEER and me.peer_disk is not DrbdDisk.DISKLESS
     )
     if me.role is not Role.PRIMARY or me.is_suspended or waits_for_peer:
         return ()
-    return tuple(each for each in (host, me.peer) if each != NO_PEER and devices[each].disk is Disk.UP_TO_DATE)
+    return tuple(each for each in (host, me.peer) if each != NO_PEER and devices[each].disk is DrbdDisk.UP_TO_DATE)
 
 
 def with_new_uuid(devices: Devices, host: int, first: int) -> Devices:

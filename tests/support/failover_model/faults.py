@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
-from pyswarm.common.types.synchronous import Disk, Intent, Role, Stage, Synchronous
+from pyswarm.common.types.synchronous import DrbdDisk, Intent, Role, Stage, Synchronous
 from pyswarm.manager.volume_data.roles import decisions
 from support.failover_model import drbd
 from support.failover_model.actions import ask, receive
@@ -114,7 +114,7 @@ def _plain_disconnect(volume: Volume, host: int) -> Iterator[Volume]:
     if (
         me.peer != NO_PEER
         and volume.devices[me.peer].role is Role.PRIMARY
-        and me.disk is me.peer_disk is Disk.UP_TO_DATE
+        and me.disk is me.peer_disk is DrbdDisk.UP_TO_DATE
     ):
         yield replace(volume, devices=drbd.outdate_by_hand(volume.devices, host))
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from pyswarm.common.types.synchronous import Connection, Intent, Role, Stage
+from pyswarm.common.types.synchronous import DrbdConnection, Intent, Role, Stage
 from pyswarm.manager.volume_data.roles.decisions import RESTORE_GAP, doubt
 from support.failover_model import faults
 from support.failover_model.actions import actions
@@ -119,7 +119,7 @@ def _is_well(world: World, volume: Volume) -> bool:
         return False
     if not world.is_wanted:
         return holders == {record.roles.primary_id} and all(each.role is Role.DOWN for each in volume.devices)
-    copies = [each for each in volume.devices if each.has_all and each.connection is Connection.CONNECTED]
+    copies = [each for each in volume.devices if each.has_all and each.connection is DrbdConnection.CONNECTED]
     is_placed = (
         holders == {record.roles.primary_id, record.roles.standby_id} and world.wanted_standby_id in holders
     )

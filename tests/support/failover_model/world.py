@@ -7,9 +7,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.drbd.decisions import Step
-from pyswarm.common.types.synchronous import Copy, Roles, Synchronous, SyncOrder, SyncReport
-from pyswarm.manager.volume_data.roles.decisions import Member
+from pyswarm.agent.volumes.drbd.decisions import DrbdStep
+from pyswarm.common.types.synchronous import DrbdCopy, Roles, Synchronous, SyncOrder, SyncReport
+from pyswarm.manager.volume_data.roles.decisions import GroupMember
 from support.failover_model import drbd
 from support.failover_model.drbd import Device, Devices
 
@@ -48,7 +48,7 @@ class Agent(msgspec.Struct, frozen=True, cache_hash=True, gc=False):
     metadata_generation: int = 0
     order: Synchronous | None = None
     #: The step that it has chosen and not yet completed.
-    step: Step | None = None
+    step: DrbdStep | None = None
     has_failed: bool = False
     #: A user has given up its writes, which it has not heard yet.
     is_overruled: bool = False
@@ -117,8 +117,8 @@ def with_record(volume: Volume, record: Synchronous | None) -> Volume:
 
 
 @cache
-def copy_of(agent: Agent, device: Device) -> Copy:
-    return Copy(
+def copy_of(agent: Agent, device: Device) -> DrbdCopy:
+    return DrbdCopy(
         roles=agent.roles,
         has_image=agent.has_image,
         metadata_generation=agent.metadata_generation,
@@ -141,11 +141,11 @@ def order_of(agent: Agent) -> SyncOrder | None:
     return agent.order and SyncOrder(state=agent.order)
 
 
-def member_of(world: World, volume: Volume) -> Member:
+def member_of(world: World, volume: Volume) -> GroupMember:
     assert volume.record is not None
     roles = volume.record.roles
     primary, standby = NODES.index(roles.primary_id), NODES.index(roles.standby_id) if roles.standby_id else None
-    return Member(
+    return GroupMember(
         volume.record,
         volume.reports[primary],
         None if standby is None else volume.reports[standby],

@@ -9,13 +9,13 @@ from typing import Any, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from pyswarm.common.backupstores.requests import Request
+from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.docker.image_volumes import added_volumes, keeps_image_volumes, new_name, with_declared
 from pyswarm.common.errors import InvalidArgument, NotFound, PyswarmError, Unavailable
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import ContainerStatus, NodeState, Task, TaskState, timestamp
 from pyswarm.common.types.backup_store import Repository
-from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, JobStatus
+from pyswarm.common.types.operation import HAS_LATER_ORDER, JobOrder, NodeJobStatus
 from pyswarm.common.types.volume import TaskVolume
 from pyswarm.common.volumes.epochs import epoch_label
 from pyswarm.manager.consensus.state import Event, Store, View
@@ -51,7 +51,7 @@ class Network(QueryBroker):
         super().__init__(store, self.raft, clock, is_reachable=lambda _node_id: True)
         self._hosts, self._rng = hosts, rng
         self.failures: list[BaseException] = []
-        self._jobs: dict[tuple[str, str], tuple[int, JobStatus]] = {}
+        self._jobs: dict[tuple[str, str], tuple[int, NodeJobStatus]] = {}
         #: When each job that takes time was first ordered, by its key and sequence.
         self._began_s: dict[tuple[str, int], float] = {}
 
@@ -97,8 +97,8 @@ class Network(QueryBroker):
             raise InvalidArgument(f"unknown query {query.name}")
         return answers[query.name](request)
 
-    def _run(self, host: Host, order: JobOrder) -> JobStatus:
-        sequence, status = self._jobs.get((host.node_id, order.key), (-1, JobStatus()))
+    def _run(self, host: Host, order: JobOrder) -> NodeJobStatus:
+        sequence, status = self._jobs.get((host.node_id, order.key), (-1, NodeJobStatus()))
         if order.sequence < sequence:
             raise Unavailable(HAS_LATER_ORDER)
         if order.sequence > sequence:
@@ -106,18 +106,18 @@ class Network(QueryBroker):
             if duration_s := job.duration_s():
                 began_s = self._began_s.setdefault((order.key, order.sequence), self._clock.monotonic())
                 if self._clock.monotonic() < began_s + duration_s:
-                    return JobStatus()
+                    return NodeJobStatus()
             try:
-                status = JobStatus(ended=True, result=job.run())
+                status = NodeJobStatus(ended=True, result=job.run())
             except PyswarmError as exc:
-                status = JobStatus(ended=True, error=str(exc), error_code=exc.code)
+                status = NodeJobStatus(ended=True, error=str(exc), error_code=exc.code)
             except Exception as exc:  # noqa: BLE001 - the leader's loops would only log it
                 self.failures.append(exc)
-                status = JobStatus(ended=True, error=str(exc), error_code=InvalidArgument.code)
+                status = NodeJobStatus(ended=True, error=str(exc), error_code=InvalidArgument.code)
             self._jobs[host.node_id, order.key] = order.sequence, status
         return status
 
-    async def use_store(self, repository: Repository, request: Request, body: bytes) -> bytes:
+    async def use_store(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
         """Stands for ``RepositoryRelay.send``."""
         await self._clock.sleep(self._rng.uniform(0, 0.01))
         host = self.reach(repository.node_id)

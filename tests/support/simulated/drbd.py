@@ -10,21 +10,21 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from pyswarm.agent.volumes.drbd.decisions import Step, may_start_task, next_step
+from pyswarm.agent.volumes.drbd.decisions import DrbdStep, may_start_task, next_step
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.runtime.asyncio_tasks import wait_at_most
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.types import Task
 from pyswarm.common.types.synchronous import (
-    Connection,
-    Copy,
-    Disk,
+    DrbdConnection,
+    DrbdCopy,
+    DrbdDisk,
     FenceRequest,
+    FenceVerdict,
     Role,
     Stage,
     SyncOrder,
     SyncReport,
-    Verdict,
 )
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.tasks.dispatcher.statuses import StatusReport
@@ -43,10 +43,10 @@ class Resource:
     host: Host
     name: str
     order: SyncOrder | None = None
-    copy: Copy = field(default_factory=Copy)
+    copy: DrbdCopy = field(default_factory=DrbdCopy)
     image: Directory | None = None
     #: The state that the metadata has.
-    saved_disk: Disk = Disk.INCONSISTENT
+    saved_disk: DrbdDisk = DrbdDisk.INCONSISTENT
     error: str = ""
     #: The error of the last step that is ``failing``.
     failure: str = ""
@@ -120,7 +120,7 @@ class DrbdNetwork(Network):
             each.image = host.volumes.get(each.name) if is_own and each.image is None else each.image
             if is_own and each.copy.is_mounted and host.volumes.get(each.name, each.image) is not each.image:
                 # A restore has exchanged the directory, which has no metadata.
-                each.image, each.copy = host.volumes[each.name], Copy(roles=each.copy.roles)
+                each.image, each.copy = host.volumes[each.name], DrbdCopy(roles=each.copy.roles)
             is_in_use = is_own and any(container.is_running for container in host.users(each.name))
             each.set(has_image=each.image is not None, is_in_use=is_in_use, error=each.error or each.failure)
             each.set(size_bytes=each.image.size_bytes if each.image else 0)
@@ -134,9 +134,9 @@ class DrbdNetwork(Network):
             for uid, each in own.items():
                 if each.order is not None and not each.error:
                     step = next_step(host.node_id, each.order, each.copy)
-                    if step is Step.WAIT or (host.name, step) in self.failing:
+                    if step is DrbdStep.WAIT or (host.name, step) in self.failing:
                         each.failure = self.failing.get((host.name, step), "")
-                    elif step is not Step.WAIT_FOR_TASKS:
+                    elif step is not DrbdStep.WAIT_FOR_TASKS:
                         await self._take(step, uid, each, each.order)
                         self.on_change()
         except PyswarmError:
@@ -144,30 +144,33 @@ class DrbdNetwork(Network):
 
     async def _is_granted(self, uid: str, each: Resource, *, is_for_connect: bool = False) -> bool:
         request = FenceRequest(uid=uid, is_for_connect=is_for_connect, generation=each.copy.roles.generation)
-        return await self.leader.fence(each.host.node_id, request) is Verdict.GRANTED
+        return await self.leader.fence(each.host.node_id, request) is FenceVerdict.GRANTED
 
-    async def _take(self, step: Step, uid: str, each: Resource, order: SyncOrder) -> None:
-        is_connected = each.copy.connection is Connection.CONNECTED
+    async def _take(self, step: DrbdStep, uid: str, each: Resource, order: SyncOrder) -> None:
+        is_connected = each.copy.connection is DrbdConnection.CONNECTED
         match step:
-            case Step.CONNECT | Step.CONNECT_AS_STANDBY:
+            case DrbdStep.CONNECT | DrbdStep.CONNECT_AS_STANDBY:
                 if await self._is_granted(uid, each, is_for_connect=True):
-                    each.set(connection=Connection.CONNECTING)
-            case Step.PROMOTE | Step.FORCE_PROMOTE if is_connected:
+                    each.set(connection=DrbdConnection.CONNECTING)
+            case DrbdStep.PROMOTE | DrbdStep.FORCE_PROMOTE if is_connected:
                 each.set(role=Role.PRIMARY)
-            case Step.PROMOTE | Step.FORCE_PROMOTE:
+            case DrbdStep.PROMOTE | DrbdStep.FORCE_PROMOTE:
                 if await self._is_granted(uid, each):
-                    each.set(role=Role.PRIMARY, disk=Disk.UP_TO_DATE, peer_disk=Disk.OUTDATED)
-                    each.saved_disk = Disk.CONSISTENT
-            case Step.DISCONNECT:
+                    each.set(role=Role.PRIMARY, disk=DrbdDisk.UP_TO_DATE, peer_disk=DrbdDisk.OUTDATED)
+                    each.saved_disk = DrbdDisk.CONSISTENT
+            case DrbdStep.DISCONNECT:
                 is_sole = each.copy.role is Role.PRIMARY and not each.copy.is_suspended
-                each.set(connection=Connection.STANDALONE, peer_disk=Disk.OUTDATED if is_sole else Disk.UNKNOWN)
+                each.set(
+                    connection=DrbdConnection.STANDALONE,
+                    peer_disk=DrbdDisk.OUTDATED if is_sole else DrbdDisk.UNKNOWN,
+                )
             case _:
                 _take_locally(step, each, order)
 
     async def _link(self, uid: str, own: Resource) -> None:
         def runs(each: Resource) -> bool:
             is_on = each.host.is_up or each.host.name in self.without_daemon
-            return is_on and each.copy.connection is not Connection.STANDALONE
+            return is_on and each.copy.connection is not DrbdConnection.STANDALONE
 
         others = (each for (_, its), each in self.resources.items() if its == uid and each is not own)
         peer = next(
@@ -175,13 +178,13 @@ class DrbdNetwork(Network):
         )
         if peer is not None and own.copy.roles.primary_id == own.host.node_id:
             _resynchronize(own, peer)
-        elif peer is None and own.copy.connection is Connection.CONNECTED:
+        elif peer is None and own.copy.connection is DrbdConnection.CONNECTED:
             is_primary = own.copy.role is Role.PRIMARY
-            own.set(connection=Connection.CONNECTING, peer_disk=Disk.UNKNOWN, is_suspended=is_primary)
-        if own.copy.is_suspended and own.host.is_up and own.copy.disk is not Disk.DISKLESS:
+            own.set(connection=DrbdConnection.CONNECTING, peer_disk=DrbdDisk.UNKNOWN, is_suspended=is_primary)
+        if own.copy.is_suspended and own.host.is_up and own.copy.disk is not DrbdDisk.DISKLESS:
             try:
                 if await self._is_granted(uid, own):
-                    own.set(is_suspended=False, peer_disk=Disk.OUTDATED)
+                    own.set(is_suspended=False, peer_disk=DrbdDisk.OUTDATED)
             except PyswarmError:
                 pass  # the handler asks again
 
@@ -190,59 +193,59 @@ def _resynchronize(primary: Resource, standby: Resource) -> None:
     assert primary.image is not None
     assert standby.image is not None
     left = primary.copy.out_of_sync_bytes
-    if Connection.CONNECTING in (primary.copy.connection, standby.copy.connection):
+    if DrbdConnection.CONNECTING in (primary.copy.connection, standby.copy.connection):
         left = primary.image.size_bytes
     left = max(left - primary.image.size_bytes // RESYNC_STEPS, 0)
-    disk = Disk.INCONSISTENT if left else Disk.UP_TO_DATE
-    connected = Connection.CONNECTED
+    disk = DrbdDisk.INCONSISTENT if left else DrbdDisk.UP_TO_DATE
+    connected = DrbdConnection.CONNECTED
     primary.set(
-        connection=connected, disk=Disk.UP_TO_DATE, peer_disk=disk, out_of_sync_bytes=left, is_suspended=False
+        connection=connected, disk=DrbdDisk.UP_TO_DATE, peer_disk=disk, out_of_sync_bytes=left, is_suspended=False
     )
-    standby.set(connection=connected, disk=disk, peer_disk=Disk.UP_TO_DATE)
-    standby.saved_disk = disk if left else Disk.CONSISTENT
+    standby.set(connection=connected, disk=disk, peer_disk=DrbdDisk.UP_TO_DATE)
+    standby.saved_disk = disk if left else DrbdDisk.CONSISTENT
     if not left:
         standby.image.data = primary.image.data
 
 
 def _down(each: Resource) -> None:
-    each.copy = Copy(roles=each.copy.roles, metadata_generation=each.copy.metadata_generation)
+    each.copy = DrbdCopy(roles=each.copy.roles, metadata_generation=each.copy.metadata_generation)
 
 
-def _take_locally(step: Step, each: Resource, order: SyncOrder) -> None:
+def _take_locally(step: DrbdStep, each: Resource, order: SyncOrder) -> None:
     host, roles = each.host, order.state.roles
     match step:
-        case Step.SAVE_ROLES:
+        case DrbdStep.SAVE_ROLES:
             each.set(roles=roles)
             if each.image is not None and roles.primary_id == host.node_id:
                 host.volumes[each.name] = each.image
             elif each.image is not None and host.volumes.get(each.name) is each.image:
                 del host.volumes[each.name]
-        case Step.CREATE_METADATA:
+        case DrbdStep.CREATE_METADATA:
             each.image = each.image or Directory(labels=order.labels, size_bytes=order.size_bytes)
-            each.saved_disk = Disk.INCONSISTENT
+            each.saved_disk = DrbdDisk.INCONSISTENT
             each.set(metadata_generation=roles.generation)
-        case Step.UP:
+        case DrbdStep.UP:
             each.set(role=Role.SECONDARY, disk=each.saved_disk)
-        case Step.DEMOTE:
+        case DrbdStep.DEMOTE:
             each.set(role=Role.SECONDARY)
-        case Step.MOUNT | Step.UNMOUNT:
-            each.set(is_mounted=step is Step.MOUNT)
-        case Step.DETACH:
-            each.set(disk=Disk.DISKLESS)
-        case Step.RESUME_IO:
+        case DrbdStep.MOUNT | DrbdStep.UNMOUNT:
+            each.set(is_mounted=step is DrbdStep.MOUNT)
+        case DrbdStep.DETACH:
+            each.set(disk=DrbdDisk.DISKLESS)
+        case DrbdStep.RESUME_IO:
             each.set(is_suspended=False)
-        case Step.EVICT:
+        case DrbdStep.EVICT:
             host.remove_containers(each.name)
             each.set(is_mounted=False)
-        case Step.DOWN:
+        case DrbdStep.DOWN:
             _down(each)
-        case Step.GROW:
+        case DrbdStep.GROW:
             assert each.image is not None
             each.image.size_bytes = order.size_bytes
-        case Step.REMOVE_METADATA | Step.REMOVE_COPY:
-            each.image = None if step is Step.REMOVE_COPY else each.image
+        case DrbdStep.REMOVE_METADATA | DrbdStep.REMOVE_COPY:
+            each.image = None if step is DrbdStep.REMOVE_COPY else each.image
             each.set(metadata_generation=0)
-        case Step.SET_ASIDE:
+        case DrbdStep.SET_ASIDE:
             assert each.image is not None
             suffix = "unsent" if roles.primary_id else "standby"
             host.volumes[f"{each.name}-{suffix}"], each.image = each.image, None

@@ -45,7 +45,7 @@ from pyswarm.manager.cluster.membership import rescue
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.backup_stores import BackupStoreControl
-from pyswarm.manager.control.handler_table import HANDLERS, Context
+from pyswarm.manager.control.handler_table import HANDLERS, HandlerContext
 from pyswarm.manager.control.servicer import ControlServicer
 from pyswarm.manager.monitoring.status.collector import StatusCollector
 from pyswarm.manager.monitoring.usage.loop import UsageLoop
@@ -111,7 +111,7 @@ class _DirectClient(ControlClient):
         self._servicer, self._node_id, self._stale = servicer, node_id, False
 
     async def call(self, call: Any, request: Any, *, timeout_s: float | None = None) -> Any:
-        context = Context(timeout_s or call.timeout_s, "", self._node_id, None)
+        context = HandlerContext(timeout_s or call.timeout_s, "", self._node_id, None)
         if self.origin is not None:
             ORIGIN.set(self.origin)
         while True:

@@ -9,7 +9,7 @@ import pytest
 from pyswarm.cli.commands.backup.store import print_key
 from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.keys import new_recovery_key, parse_recovery_key, repository_password
-from pyswarm.common.backupstores.requests import FileType, Request, authorize, execute
+from pyswarm.common.backupstores.requests import FileType, StoreRequest, authorize, execute
 from pyswarm.common.backupstores.rest import parse_request
 from pyswarm.common.backupstores.s3_settings import S3Location, parse_credentials, parse_s3_url
 from pyswarm.common.backupstores.swarm_backups import kept_since, outdated, save, saved_times
@@ -91,7 +91,7 @@ def test_all_that_the_command_prints_is_a_key(capsys: pytest.CaptureFixture[str]
 
 @pytest.mark.parametrize("access", RepositoryAccess)
 def test_no_grant_covers_the_records(access: RepositoryAccess) -> None:
-    for request in (Request("list", "records"), Request("put", "records", "a" * 64)):
+    for request in (StoreRequest("list", "records"), StoreRequest("put", "records", "a" * 64)):
         with pytest.raises(PermissionDenied):
             authorize(request, access)
 
@@ -126,10 +126,10 @@ def test_what_each_access_allows(access: RepositoryAccess, allowed: set[str]) ->
         ("delete", "data"),
     ):
         if f"{verb} {kind}" in allowed:
-            authorize(Request(verb, kind, NAME), access)
+            authorize(StoreRequest(verb, kind, NAME), access)
         else:
             with pytest.raises(PermissionDenied):
-                authorize(Request(verb, kind, NAME), access)
+                authorize(StoreRequest(verb, kind, NAME), access)
 
 
 @pytest.mark.parametrize(
@@ -145,7 +145,7 @@ def test_nothing_is_overwritten_with_other_content(tmp_path: Path) -> None:
 
     def put(kind: FileType, body: bytes, named_after: bytes | None = None) -> None:
         name = "" if kind == "config" else hashlib.sha256(named_after or body).hexdigest()
-        execute(store, "v1", RepositoryAccess.APPEND, Request("put", kind, name), body)
+        execute(store, "v1", RepositoryAccess.APPEND, StoreRequest("put", kind, name), body)
 
     put("keys", b"key")
     put("config", b"config")

@@ -11,8 +11,8 @@ from pyswarm.common.runtime.quotas import (
     LOG_READERS,
     NODE_QUERIES,
     REQUESTS,
-    Limit,
     Quota,
+    QuotaLimit,
 )
 from pyswarm.common.security.origin import Origin
 
@@ -35,7 +35,7 @@ def take_all(held: ExitStack, quota: Quota, origin: Origin | None) -> tuple[int,
 
 
 def test_each_refusal_names_its_limit() -> None:
-    quota = Quota(Limit("readers", total=8, per_user=4))
+    quota = Quota(QuotaLimit("readers", total=8, per_user=4))
     with ExitStack() as held:
         assert [take_all(held, quota, origin) for origin in (user("ann"), user("bob"), ROOT, None)] == [
             (4, "user ann has reached the limit of 4 readers; close some of them"),
@@ -48,7 +48,7 @@ def test_each_refusal_names_its_limit() -> None:
 @pytest.mark.parametrize(
     "limit", [REQUESTS, CONNECTIONS, EVENT_WATCHERS, LOG_READERS, NODE_QUERIES], ids=lambda one: one.what
 )
-def test_users_leave_room_for_each_other_and_for_root(limit: Limit) -> None:
+def test_users_leave_room_for_each_other_and_for_root(limit: QuotaLimit) -> None:
     quota = Quota(limit)
     with ExitStack() as held:
         taken = [take_all(held, quota, user(f"u{number}"))[0] for number in range(30)]
@@ -58,7 +58,7 @@ def test_users_leave_room_for_each_other_and_for_root(limit: Limit) -> None:
 
 
 def test_a_slot_is_free_again_after_an_error() -> None:
-    quota = Quota(Limit("readers", total=4, per_user=1))
+    quota = Quota(QuotaLimit("readers", total=4, per_user=1))
     with pytest.raises(ConnectionError), quota.slot(user("ann")):
         raise ConnectionError
     with ExitStack() as held:

@@ -9,7 +9,7 @@ from support.pki import Pki
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.nodes.control import InitOptions, JoinOptions
 from pyswarm.daemon.hostsettings import Defaults
-from pyswarm.daemon.options import Options, options_of, parse_args
+from pyswarm.daemon.options import DaemonOptions, options_of, parse_args
 
 EVERYTHING = """\
 # This host
@@ -30,7 +30,7 @@ default-addr-pool = ["10.20.0.0/16"]
 default-addr-pool-mask-length = 22
 transport = "udp"
 """
-READ = Options(
+READ = DaemonOptions(
     data_dir="/srv/pyswarm",
     run_dir="/run/other",
     engine="unix:///run/docker.sock",

@@ -9,31 +9,31 @@ from pyswarm.common.drbd.support import DrbdSupport
 from pyswarm.common.types.conntrack import ConntrackUsage
 from pyswarm.daemon.doctor import __main__ as program
 from pyswarm.daemon.doctor.diagnosis import diagnose
-from pyswarm.daemon.doctor.facts import DiskSpace, EngineFacts, Facts, Listener, ManagerFacts
+from pyswarm.daemon.doctor.facts import DoctorFacts, EngineFacts, FileSystemSpace, ListeningProcess, ManagerFacts
 from pyswarm.daemon.doctor.gather import daemon_arguments
 from pyswarm.daemon.doctor.programs import listeners_in
 
 GB = 1024**3
-WELL = Facts()
-MEMBER = Facts(role="manager", advertise_addr="192.0.2.1", own_addrs=("192.0.2.1",))
+WELL = DoctorFacts()
+MEMBER = DoctorFacts(role="manager", advertise_addr="192.0.2.1", own_addrs=("192.0.2.1",))
 
 
 def test_a_healthy_host_has_no_problems() -> None:
     assert diagnose(WELL) == diagnose(MEMBER) == []
-    assert diagnose(Facts(saves_routed_table=True, kernel_release="6.16.3+deb13-amd64")) == []
+    assert diagnose(DoctorFacts(saves_routed_table=True, kernel_release="6.16.3+deb13-amd64")) == []
 
 
-def without(**facts: object) -> Facts:
+def without(**facts: object) -> DoctorFacts:
     """Returns a host in no swarm that differs in these facts."""
     return replace(WELL, **facts)
 
 
-def member(**facts: object) -> Facts:
+def member(**facts: object) -> DoctorFacts:
     """Returns a manager that differs in these facts."""
     return replace(MEMBER, **facts)
 
 
-ETCD = Listener("tcp", "0.0.0.0", 2379, "etcd", 81)
+ETCD = ListeningProcess("tcp", "0.0.0.0", 2379, "etcd", 81)
 BROKEN = {
     "configuration": (without(config_error="/etc/f, line 3: no"), "/etc/f, line 3: no; pyswarmd does not start"),
     "program": (without(missing_programs=(("nft", "nftables"),)), "run 'apt-get install nftables'"),
@@ -43,7 +43,7 @@ BROKEN = {
         without(
             engine=EngineFacts(error="the engine is part of Docker's own swarm: leave it"),
             taken_ports={"2377/tcp": "cluster management"},
-            listeners=(Listener("tcp", "*", 2377, "dockerd", 9),),
+            listeners=(ListeningProcess("tcp", "*", 2377, "dockerd", 9),),
         ),
         "part of Docker's own swarm: leave it",
     ),
@@ -53,12 +53,12 @@ BROKEN = {
         "is held by another etcd (pid 81): if nobody needs it, 'systemctl disable --now etcd'",
     ),
     "a port": (
-        without(taken_ports={"2377/tcp": "x"}, listeners=(Listener("tcp", "*", 2377, "java", 5),)),
+        without(taken_ports={"2377/tcp": "x"}, listeners=(ListeningProcess("tcp", "*", 2377, "java", 5),)),
         "is held by java (pid 5): stop it",
     ),
     "a VXLAN device": (without(taken_ports={"4789/udp": "VXLAN"}), "is held by the kernel: 'ip -d link show"),
     "name server": (
-        without(listeners=(Listener("udp", "0.0.0.0", 53, "named", 7),)),
+        without(listeners=(ListeningProcess("udp", "0.0.0.0", 53, "named", 7),)),
         "named (pid 7) listens on port 53",
     ),
     "membership": (without(membership_error="node.msgpack is corrupt"), "node.msgpack is corrupt"),
@@ -97,15 +97,15 @@ BROKEN = {
     "address in use": (member(rival_mac="02:00:00:00:00:09"), "02:00:00:00:00:09 has this host's address too"),
     "clocks": (member(managers=(ManagerFacts(addr="m", clock_ahead_s=-7200.0),)), "are 7200 s apart"),
     "narrow way": (member(managers=(ManagerFacts(addr="m", room_bytes=1400),)), "set mtu = 1350"),
-    "disk": (without(disks=(DiskSpace("/var", 10**6, 100 * GB),)), "the disk with /var has room for 0 MB"),
-    "files": (without(disks=(DiskSpace("/var", 50 * GB, 100 * GB, 3),)), "has room for no more files"),
+    "disk": (without(disks=(FileSystemSpace("/var", 10**6, 100 * GB),)), "the disk with /var has room for 0 MB"),
+    "files": (without(disks=(FileSystemSpace("/var", 50 * GB, 100 * GB, 3),)), "has room for no more files"),
 }
 DOUBTFUL = {
     "packages": (without(missing_volume_packages=("xfsprogs", "restic")), "apt-get install xfsprogs restic"),
     "daemon never started": (without(daemon_runs=False), "pyswarmd does not run: start it"),
     "live-restore": (without(engine=EngineFacts(live_restore=False)), '"live-restore": true'),
     "metrics": (
-        without(listeners=(Listener("tcp", "127.0.0.1", 9323, "dockerd", 9),), own_pids=(1,)),
+        without(listeners=(ListeningProcess("tcp", "127.0.0.1", 9323, "dockerd", 9),), own_pids=(1,)),
         "dockerd (pid 9) holds port 9323/tcp, so pyswarm serves no metrics: set metrics-addr",
     ),
     "several addresses": (without(address_error="could not choose an IP address"), "could not choose"),
@@ -122,8 +122,8 @@ DOUBTFUL = {
         member(role="worker", firewalld_ports=()),
         "run 'firewall-cmd --permanent --add-port=4789/udp; firewall-cmd --reload'",
     ),
-    "disk in the status": (without(disks=(DiskSpace("/var", 9 * GB, 100 * GB),)), "/var has 9216 MB left"),
-    "disk soon": (without(disks=(DiskSpace("/var", GB, 100 * GB),)), "has 1024 MB left"),
+    "disk in the status": (without(disks=(FileSystemSpace("/var", 9 * GB, 100 * GB),)), "/var has 9216 MB left"),
+    "disk soon": (without(disks=(FileSystemSpace("/var", GB, 100 * GB),)), "has 1024 MB left"),
 }
 
 
@@ -156,10 +156,10 @@ def test_listening_sockets_are_parsed_with_their_processes() -> None:
         'tcp LISTEN 0 512 *:9323 *:* users:(("dockerd",pid=81,fd=3),("dockerd",pid=81,fd=4))\n'
         'tcp LISTEN 0 128 [::]:22 [::]:* users:(("sshd",pid=4,fd=3))\nnonsense\n'
     ) == (
-        Listener("udp", "0.0.0.0", 4789),
-        Listener("udp", "127.0.0.53", 53, "systemd-resolve", 6),
-        Listener("tcp", "*", 9323, "dockerd", 81),
-        Listener("tcp", "[::]", 22, "sshd", 4),
+        ListeningProcess("udp", "0.0.0.0", 4789),
+        ListeningProcess("udp", "127.0.0.53", 53, "systemd-resolve", 6),
+        ListeningProcess("tcp", "*", 9323, "dockerd", 81),
+        ListeningProcess("tcp", "[::]", 22, "sshd", 4),
     )
 
 
@@ -198,11 +198,11 @@ def test_an_end_by_the_user_is_no_traceback(
     ],
 )
 def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str | None, says: list[str]) -> None:
-    facts = Facts(
+    facts = DoctorFacts(
         role="worker",
         wireguard=wireguard,
         data_path_port=5000,
-        listeners=() if holder is None else (Listener("udp", "0.0.0.0", 5001, holder, 7),),
+        listeners=() if holder is None else (ListeningProcess("udp", "0.0.0.0", 5001, holder, 7),),
         firewalld_ports=("4000-5000/udp",),
     )
     problems = diagnose(facts)
@@ -212,8 +212,8 @@ def test_wireguards_port_follows_the_data_path_port(wireguard: str, holder: str 
 
 def test_the_proxy_needs_its_ports_only_while_it_runs() -> None:
     opened = ("4789/udp", "80/tcp")
-    assert diagnose(Facts(role="worker", firewalld_ports=opened)) == []
-    (closed,) = diagnose(Facts(role="worker", firewalld_ports=opened, runs_proxy=True))
+    assert diagnose(DoctorFacts(role="worker", firewalld_ports=opened)) == []
+    (closed,) = diagnose(DoctorFacts(role="worker", firewalld_ports=opened, runs_proxy=True))
     assert "in on 443/tcp: run" in closed.text
 
 
@@ -230,10 +230,13 @@ def test_a_host_with_the_forwarder_is_not_offered_wireguard() -> None:
         (member(drbd=DrbdSupport("8.4.11")), "apt-get install --no-install-recommends drbd-utils"),
         (member(drbd=DrbdSupport("9.2.12", has_tools=True)), "has version 9.2.12"),
         (member(next_kernel_without_drbd="6.8.0-52-generic"), "install linux-modules-extra-6.8.0-52-generic"),
-        (member(listeners=(Listener("tcp", "0.0.0.0", 62001, "java", 7),)), "java listens on port 62001/tcp"),
+        (
+            member(listeners=(ListeningProcess("tcp", "0.0.0.0", 62001, "java", 7),)),
+            "java listens on port 62001/tcp",
+        ),
     ],
 )
-def test_drbd_is_a_problem_only_in_a_swarm_with_synchronous_volumes(facts: Facts, says: str) -> None:
+def test_drbd_is_a_problem_only_in_a_swarm_with_synchronous_volumes(facts: DoctorFacts, says: str) -> None:
     assert diagnose(facts) == []
     (problem,) = diagnose(replace(facts, replicates=True))
     assert (says in problem.text, problem.broken) == (True, False)

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.overlay.etcd.channel import EtcdTLS, parse_endpoint
 from pyswarm.overlay.etcd.client import prefix_end
-from pyswarm.overlay.etcd.codec import Keys, Mirror, decode_fence, difference, encode_fence, encode_synced
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror, decode_fence, difference, encode_fence, encode_synced
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState, Synced
 from pyswarm.overlay.etcd.server import EtcdServerConfig, EtcdTLSFiles, Release, etcd_argv, release_of
 from pyswarm.proto.v1 import dispatcher_pb2
 
-KEYS = Keys()
+KEYS = KeyLayout()
 ids = st.text("0123456789abcdefghijklmnopqrstuvwxyz", min_size=1, max_size=25)
 texts = st.text(max_size=10)
 fences = st.tuples(st.integers(0, 2**63), st.integers(0, 2**63))

@@ -5,7 +5,7 @@ from collections.abc import Collection
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyswarm.overlay.checks.hosts import HostPaths, oversized, probe_result
+from pyswarm.overlay.checks.hosts import TransportPaths, oversized, probe_result
 from pyswarm.overlay.checks.pathmtu import path_mtus
 from pyswarm.overlay.linux.ping import Request
 from pyswarm.overlay.transport.choice import Transports
@@ -39,8 +39,8 @@ def test_full_size_packets_that_are_lost_at_first_are_no_narrow_path() -> None:
 
 
 def test_a_host_that_answers_on_one_transport_only_is_reported_with_the_other() -> None:
-    clear = HostPaths({"n2": "a"}, {"n2": "vxlan"}, "one", 1450)
-    encrypted = HostPaths({"n2": "b"}, {"n2": "wireguard"}, "two", 1370)
+    clear = TransportPaths({"n2": "a"}, {"n2": "vxlan"}, "one", 1450)
+    encrypted = TransportPaths({"n2": "b"}, {"n2": "wireguard"}, "two", 1370)
     result = probe_result("n2", [(clear, {"n2": Echo(0.001)}), (encrypted, {"n2": LOST})])
     assert (result.ok, result.error) == (False, "no answer over wireguard")
     assert [(each.name, each.ok) for each in result.transports] == [("vxlan", True), ("wireguard", False)]

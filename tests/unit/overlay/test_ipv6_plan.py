@@ -3,12 +3,12 @@
 import msgspec
 
 from pyswarm.common.services.port_families import MAX_IPV6_PORTS
-from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import OverlayState, PublishedPort, ServiceEntry
-from pyswarm.overlay.ipv6.plan import Port, RelayPlan, plan_relays
+from pyswarm.overlay.ipv6.plan import RelayPlan, RelayPort, plan_relays
 from pyswarm.overlay.mesh.allow import allow_table, restricted_ports
 
-WEB, NAMES = Port("tcp", 8080), Port("udp", 53)
+WEB, NAMES = RelayPort("tcp", 8080), RelayPort("udp", 53)
 BOTH, ONLY_IPV6 = PublishedPort("tcp", 8080, 80), PublishedPort("tcp", 8081, 80)
 SERVICE = ServiceEntry(
     "s", "web", ports=(BOTH, ONLY_IPV6), ipv6_ports=(BOTH, ONLY_IPV6), ipv6_only_ports=(ONLY_IPV6,)
@@ -22,7 +22,7 @@ def test_a_relay_waits_for_the_mesh_to_start_but_not_to_end() -> None:
 
 
 def test_beyond_the_limit_running_relays_stay_and_tcp_comes_first() -> None:
-    running = {Port("udp", 10_000 + number) for number in range(MAX_IPV6_PORTS - 1)}
+    running = {RelayPort("udp", 10_000 + number) for number in range(MAX_IPV6_PORTS - 1)}
     wanted = {*running, WEB, NAMES}
     assert plan_relays(wanted=wanted, in_mesh=wanted, running=running) == RelayPlan([], [WEB], [NAMES])
 
@@ -41,7 +41,7 @@ def test_a_port_on_ipv6_alone_admits_no_ipv4_client_whatever_its_list_says() -> 
 
 
 def test_an_earlier_host_does_not_learn_of_a_port_on_ipv6_alone() -> None:
-    keys = Keys()
+    keys = KeyLayout()
     ((key, value),) = keys.flatten(OverlayState(services={"s": SERVICE})).items()
     assert [port["published"] for port in msgspec.json.decode(value)["ports"]] == [8080]
     mirror = Mirror(keys)

@@ -2,13 +2,13 @@
 
 import pytest
 
-from pyswarm.overlay.antispoof.plan import Bridge, LinkReport, Port, is_news
+from pyswarm.overlay.antispoof.plan import Bridge, BridgePort, LinkReport, is_news
 
 BRIDGES = {
     index: Bridge(name, "02:00:00:00:00:01", frozenset(), frozenset())
     for index, name in ((3, "pswgw"), (4, "docker0"))
 }
-PORTS = {"veth1": Port("veth1", "pswgw", "02:00:00:00:00:02", frozenset({"172.18.0.2"}))}
+PORTS = {"veth1": BridgePort("veth1", "pswgw", "02:00:00:00:00:02", frozenset({"172.18.0.2"}))}
 
 
 def test_an_ordinary_start_is_no_news() -> None:

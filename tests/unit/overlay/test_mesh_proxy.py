@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from support.mesh_plans import UNDERLAY, desired, endpoint, state
 
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
-from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import EndpointEntry, OverlayState, ServiceEntry
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.operations import only_tasks_differ
@@ -119,7 +119,7 @@ def test_each_domain_leads_to_the_port_that_each_task_has_for_it() -> None:
 
 def test_release_0_3_leaves_out_a_service_with_options() -> None:
     written = with_options(with_domain(), domain_options=DomainOptions(auth="secret"))
-    keys = Keys()
+    keys = KeyLayout()
     values, mirror = keys.flatten(written), Mirror(keys)
     mirror.load(values.items())
     assert mirror.snapshot().services == written.services

@@ -12,7 +12,7 @@ from pyswarm.overlay.shaping.plan import (
     MakeIfb,
     RedirectVeth,
     RemoveIfb,
-    Veth,
+    ShapedVeth,
     bucket,
     device_name,
     parse_alias,
@@ -34,7 +34,7 @@ def ifbs(**changes: object) -> dict[str, Ifb]:
 
 
 def test_all_interfaces_of_a_task_share_one_device_for_each_direction() -> None:
-    ops = plan_task("t", LIMITS, SPACE, [Veth(1, {}), Veth(2, {})], {})
+    ops = plan_task("t", LIMITS, SPACE, [ShapedVeth(1, {}), ShapedVeth(2, {})], {})
     assert ops == [
         MakeIfb(R, SPACE.alias, bucket(8_000_000)),
         RedirectVeth(1, IN, R),
@@ -46,9 +46,11 @@ def test_all_interfaces_of_a_task_share_one_device_for_each_direction() -> None:
 
 
 def test_only_missing_devices_and_redirections_are_made() -> None:
-    whole = Veth(1, {IN: 5, OUT: 6})
+    whole = ShapedVeth(1, {IN: 5, OUT: 6})
     assert plan_task("t", LIMITS, SPACE, [whole], ifbs()) == []
-    assert plan_task("t", LIMITS, SPACE, [whole, Veth(2, {IN: 5, OUT: 9})], ifbs()) == [RedirectVeth(2, OUT, S)]
+    assert plan_task("t", LIMITS, SPACE, [whole, ShapedVeth(2, {IN: 5, OUT: 9})], ifbs()) == [
+        RedirectVeth(2, OUT, S)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -61,12 +63,12 @@ def test_only_missing_devices_and_redirections_are_made() -> None:
     ids=["down", "no bucket", "of an earlier container"],
 )
 def test_a_device_that_is_not_as_it_should_be_is_recreated(wrong: Ifb) -> None:
-    ops = plan_task("t", LIMITS, SPACE, [Veth(1, {IN: 5, OUT: 6})], ifbs(**{R: wrong}))
+    ops = plan_task("t", LIMITS, SPACE, [ShapedVeth(1, {IN: 5, OUT: 6})], ifbs(**{R: wrong}))
     assert ops == [RemoveIfb(R), MakeIfb(R, SPACE.alias, bucket(8_000_000)), RedirectVeth(1, IN, R)]
 
 
 def test_a_direction_without_a_limit_is_left_alone() -> None:
-    ops = plan_task("t", BandwidthLimits(egress_bps=16_000_000), SPACE, [Veth(1, {})], {})
+    ops = plan_task("t", BandwidthLimits(egress_bps=16_000_000), SPACE, [ShapedVeth(1, {})], {})
     assert {type(op) for op in ops} == {MakeIfb, RedirectVeth}
     assert all(op.name == S for op in ops if isinstance(op, MakeIfb | RedirectVeth))
 

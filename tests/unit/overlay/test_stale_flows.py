@@ -7,7 +7,7 @@ import pytest
 from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.mesh import names
 from pyswarm.overlay.mesh.flows import StaleFlows
-from pyswarm.overlay.mesh.stale import MAX_ADDRS, Scope, Targets, merged, scopes, targets_of
+from pyswarm.overlay.mesh.stale import MAX_ADDRS, FlowScope, FlowTargets, merged, scopes, targets_of
 from pyswarm.overlay.types.flows import Flow, FlowSearch
 from pyswarm.overlay.types.mesh import Mesh, MeshBackend, MeshRoute, Publication
 
@@ -15,7 +15,7 @@ A, B, C = "10.0.0.2", "10.0.0.3", "10.0.0.4"
 ENTRY = names.ENTRY_MARK
 
 
-def port(*ready: str, withdrawn: str = "", protocol: str = "tcp") -> Targets:
+def port(*ready: str, withdrawn: str = "", protocol: str = "tcp") -> FlowTargets:
     backends = [MeshBackend(addr, 80, ready=addr in ready) for addr in (*ready, withdrawn) if addr]
     return targets_of(Mesh(publications=(Publication(protocol, 8080, tuple(backends)),)))
 
@@ -24,27 +24,27 @@ def route(addr: str) -> MeshRoute:
     return MeshRoute(names.TASKS_TABLE, addr, via="169.254.224.2")
 
 
-def change(flows: StaleFlows, targets: Targets) -> None:
+def change(flows: StaleFlows, targets: FlowTargets) -> None:
     flows.expect(targets)
     flows.changed()
 
 
 def test_only_the_flows_to_a_lost_task_are_read() -> None:
-    assert scopes(port(A, B), port(B)) == {Scope(ENTRY, IPPROTO_TCP, A)}
+    assert scopes(port(A, B), port(B)) == {FlowScope(ENTRY, IPPROTO_TCP, A)}
 
 
 def test_a_change_of_readiness_needs_a_search_only_for_udp() -> None:
     assert not scopes(port(A, B), port(B, withdrawn=A))
     assert not scopes(port(B, withdrawn=A), port(A, B))
     udp = scopes(port(A, B, protocol="udp"), port(B, withdrawn=A, protocol="udp"))
-    assert udp == {Scope(ENTRY, IPPROTO_UDP, A)}
+    assert udp == {FlowScope(ENTRY, IPPROTO_UDP, A)}
 
 
 def test_many_searches_become_one_and_udp_comes_first() -> None:
-    many = {Scope(ENTRY, IPPROTO_TCP, f"10.0.1.{n}") for n in range(MAX_ADDRS + 1)}
-    udp = Scope(ENTRY, IPPROTO_UDP, A)
-    assert merged({*many, udp}) == [udp, Scope(ENTRY, IPPROTO_TCP)]
-    assert merged({*many, udp, Scope(ENTRY)}) == [Scope(ENTRY)]
+    many = {FlowScope(ENTRY, IPPROTO_TCP, f"10.0.1.{n}") for n in range(MAX_ADDRS + 1)}
+    udp = FlowScope(ENTRY, IPPROTO_UDP, A)
+    assert merged({*many, udp}) == [udp, FlowScope(ENTRY, IPPROTO_TCP)]
+    assert merged({*many, udp, FlowScope(ENTRY)}) == [FlowScope(ENTRY)]
 
 
 def test_a_route_stays_until_a_search_that_began_after_its_task_was_gone() -> None:

@@ -9,13 +9,13 @@ from pyswarm.common.types import NetworkTransport
 from pyswarm.overlay.etcd.model import NetworkEntry, NodeEntry, OverlayState, needs_tunnel
 from pyswarm.overlay.transport.encrypted import Encrypted
 from pyswarm.overlay.types.network import Underlay
-from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, Peer, PeerStatus
-from pyswarm.overlay.wireguard.keys import Keys, public_key
+from pyswarm.overlay.types.wireguard import DeviceChange, DeviceStatus, PeerStatus, WireguardPeer
+from pyswarm.overlay.wireguard.keys import WireguardKeys, public_key
 from pyswarm.overlay.wireguard.plan import desired_tunnel, has_rotated, plan_peers
 
 NOW_S = 10_000
 K1, K2, K3 = (public_key(bytes([number]) * 32) for number in (1, 2, 3))
-PEER = Peer(("192.168.7.2", 4790), ("169.254.208.2/32",), 25)
+PEER = WireguardPeer(("192.168.7.2", 4790), ("169.254.208.2/32",), 25)
 ROAMED = replace(PEER, endpoint=("198.51.100.1", 61000))
 
 
@@ -24,7 +24,7 @@ def node(number: int, key: str) -> NodeEntry:
     return NodeEntry(f"n{number}", f"h{number}", f"192.168.7.{number}", number, wireguard_key=key)
 
 
-def device(peer: Peer, handshake_at_s: int = NOW_S) -> DeviceStatus:
+def device(peer: WireguardPeer, handshake_at_s: int = NOW_S) -> DeviceStatus:
     """Returns a device with one peer."""
     return DeviceStatus(K1, 4790, {K2: PeerStatus(peer, handshake_at_s)})
 
@@ -69,10 +69,10 @@ def test_a_new_key_takes_over_the_learned_endpoint() -> None:
 
 def test_the_old_key_is_kept_until_the_swarm_has_the_new_one(tmp_path: Path) -> None:
     file = tmp_path / "key"
-    keys = Keys(file)
+    keys = WireguardKeys(file)
     old = keys.newest
     keys.rotate()
-    restarted = Keys(file)
+    restarted = WireguardKeys(file)
     assert restarted.newest == keys.newest != old
     assert public_key(restarted.use(old)) == old
     assert restarted.use(keys.newest) == file.read_bytes()
@@ -81,16 +81,16 @@ def test_the_old_key_is_kept_until_the_swarm_has_the_new_one(tmp_path: Path) -> 
 
 def test_a_damaged_key_file_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "key").write_bytes(b"short")
-    assert Keys(tmp_path / "key").newest == public_key((tmp_path / "key").read_bytes())
+    assert WireguardKeys(tmp_path / "key").newest == public_key((tmp_path / "key").read_bytes())
 
 
 def test_a_clock_that_is_set_back_causes_one_rotation(tmp_path: Path) -> None:
-    keys = Keys(tmp_path / "key")
+    keys = WireguardKeys(tmp_path / "key")
     now_s, first = (tmp_path / "key").stat().st_mtime, keys.newest
     for step_s in (3600, 3598):
         keys.follow_clock(now_s + step_s)
     assert keys.newest == first
-    rebooted = Keys(tmp_path / "key")
+    rebooted = WireguardKeys(tmp_path / "key")
     rebooted.follow_clock(now_s)
     second = rebooted.newest
     rebooted.follow_clock(now_s + 5)
@@ -115,7 +115,7 @@ def test_encrypted_devices_are_in_the_tunnel_and_reach_only_hosts_with_a_key() -
 
 
 def test_a_new_key_is_used_although_the_old_one_cannot_be_erased(tmp_path: Path) -> None:
-    keys = Keys(tmp_path / "key")
+    keys = WireguardKeys(tmp_path / "key")
     keys.rotate()
     (tmp_path / "key.new").mkdir()
     assert public_key(keys.use(keys.newest)) == keys.newest

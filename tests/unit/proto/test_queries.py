@@ -48,7 +48,7 @@ def test_other_bodies_are_messagepack() -> None:
 
 
 def test_jobs_keep_the_names_that_release_0_4_knows() -> None:
-    names = [each.name for each in vars(jobs).values() if isinstance(each, jobs.Action)]
+    names = [each.name for each in vars(jobs).values() if isinstance(each, jobs.JobKind)]
     released = {
         "backup": "check create discard download drop prune restore survey verify",
         "conversion": "abort copy prepare switch",

@@ -11,7 +11,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import swarm_if_admin
 from pyswarm.cli.commands.compose.targets import services_argument, targets
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, emit, emit_lines, fail_with, table, truncated_id, warn
@@ -66,7 +66,7 @@ def _details(client: Client, tasks: list[Task]) -> tuple[dict[RunningTask, dict[
     return {task: by_id.get(answer["Image"], {"Id": answer["Image"]}) for task, answer in answers}, errors
 
 
-def _row(task: Task, snapshot: Snapshot, image: dict[str, Any]) -> Row:
+def _row(task: Task, snapshot: ProjectSnapshot, image: dict[str, Any]) -> Row:
     name = task["Spec"]["ContainerSpec"]["Image"].partition("@")[0]
     repository, _, tag = name.rpartition(":") if ":" in name.rpartition("/")[2] else (name, "", "")
     node = snapshot.nodes.get(task["NodeID"])

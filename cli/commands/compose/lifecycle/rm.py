@@ -11,8 +11,8 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import remove_services, swarm_if_admin
 from pyswarm.cli.commands.compose.ps import container_state
-from pyswarm.cli.commands.compose.targets import Targets, services_argument, targets
-from pyswarm.cli.deploy.snapshot import Snapshot, take_snapshot
+from pyswarm.cli.commands.compose.targets import SelectedServices, services_argument, targets
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.stopping import stop_services
 from pyswarm.cli.deploy.storage.removal import remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client
@@ -60,7 +60,7 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
         fail_with(remove_volumes(client, found.project, prefixes=prefixes))
 
 
-def _is_over(snapshot: Snapshot, name: str) -> bool:
+def _is_over(snapshot: ProjectSnapshot, name: str) -> bool:
     service = snapshot.services[name]
     if is_scheduled(service):
         return is_stopped(service)  # its last run has exited, but the next one is to come
@@ -76,7 +76,7 @@ def _is_confirmed(client: Client, question: str) -> bool:
     return answer.strip().lower() in ("y", "yes")
 
 
-def _anonymous(found: Targets, service: Service) -> Iterator[str]:
+def _anonymous(found: SelectedServices, service: Service) -> Iterator[str]:
     """How the names of the volumes begin that the files or the image declare without one."""
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.composefile.cluster.mounts.directories import MAX_VOLUME_NAME_CHARS

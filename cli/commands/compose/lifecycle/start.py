@@ -9,11 +9,11 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
-from pyswarm.cli.commands.compose.targets import Targets, services_argument, targets, timeout_option
+from pyswarm.cli.commands.compose.targets import SelectedServices, services_argument, targets, timeout_option
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.dependencies import dependencies_of, in_groups, with_dependencies
 from pyswarm.cli.deploy.sidecars import why_blocked
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.stopping import progress, request, stop_services
 from pyswarm.cli.deploy.waiting.health import is_complete_job, wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for, wait_until_up
@@ -102,7 +102,7 @@ def restart(client: Client, services: tuple[str, ...], no_deps: bool, timeout: i
             wait_for(client, found.project, before, sorted(awaited), _is_ready)
 
 
-def _has_exited(snapshot: Snapshot, name: str) -> bool:
+def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
     service = snapshot.services[name]
     if is_scheduled(service):
         return is_stopped(service)
@@ -110,7 +110,7 @@ def _has_exited(snapshot: Snapshot, name: str) -> bool:
     return is_stopped(service) or is_given_up or is_complete_job(service, snapshot)
 
 
-def _start(client: Client, snapshot: Snapshot, name: str) -> None:
+def _start(client: Client, snapshot: ProjectSnapshot, name: str) -> None:
     service = snapshot.services[name]
     if is_complete_job(service, snapshot) and not is_scheduled(service):
         _force_update(client, service)
@@ -131,7 +131,7 @@ def _force_update(client: Client, service: Service) -> None:
     retry_on_conflict(send)
 
 
-def _with_dependents(found: Targets) -> set[str]:
+def _with_dependents(found: SelectedServices) -> set[str]:
     """Adds the deployed services that ask to be restarted with these. Only the files say so."""
     names = set(found.names)
     followed = {
@@ -147,10 +147,10 @@ def _with_dependents(found: Targets) -> set[str]:
     return names & found.snapshot.services.keys()
 
 
-def _wait_until_started(client: Client, found: Targets, names: list[str], old: Collection[str]) -> None:
+def _wait_until_started(client: Client, found: SelectedServices, names: list[str], old: Collection[str]) -> None:
     """As with Compose, a container has started even if it is not healthy, or exits at once."""
 
-    def has_started(service: Service, snapshot: Snapshot) -> bool:
+    def has_started(service: Service, snapshot: ProjectSnapshot) -> bool:
         if is_scheduled(service):
             return True
         tasks = _started(service, snapshot, old)
@@ -164,12 +164,12 @@ def _wait_until_started(client: Client, found: Targets, names: list[str], old: C
     wait_for(client, found.project, found.snapshot, names, has_started)
 
 
-def _started(service: Service, snapshot: Snapshot, old: Collection[str]) -> list[Task]:
+def _started(service: Service, snapshot: ProjectSnapshot, old: Collection[str]) -> list[Task]:
     tasks = (task for task in snapshot.current_tasks(service) if task["ID"] not in old)
     return [task for task in tasks if has_process(task) or exit_code_of(task) is not None]
 
 
-def _is_ready(service: Service, snapshot: Snapshot) -> bool:
+def _is_ready(service: Service, snapshot: ProjectSnapshot) -> bool:
     if is_job(mode_of(service["Spec"])):
         return is_scheduled(service) or is_complete_job(service, snapshot)
     tasks = snapshot.current_tasks(service)

@@ -9,7 +9,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.targets import targets
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.parsing.base import command, pass_client
@@ -46,13 +46,13 @@ class _Exits:
     """The first exit in each slot. One that came ``before`` counts if no task has followed it: ``up -d`` may have
     returned long ago."""
 
-    def __init__(self, before: Snapshot) -> None:
+    def __init__(self, before: ProjectSnapshot) -> None:
         latest = {task["ID"] for service in before.services.values() for task in before.latest(service)}
         self._old = {task["ID"] for tasks in before.tasks.values() for task in tasks} - latest
         self._seen_running: set[str] = set()
         self.codes: dict[tuple[str, str], int] = {}
 
-    def are_complete(self, service: Service, snapshot: Snapshot) -> bool:
+    def are_complete(self, service: Service, snapshot: ProjectSnapshot) -> bool:
         current = {task["ID"] for task in snapshot.current_tasks(service)}
         self._seen_running |= {task["ID"] for task in snapshot.current_tasks(service) if has_process(task)}
         tasks = snapshot.tasks_of(service)

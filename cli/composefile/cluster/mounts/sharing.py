@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from pyswarm.cli.composefile.cluster.braces import is_template
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.volume_drivers import uses_host_disk
@@ -28,7 +28,7 @@ def group_of(
     mounts: Iterable[Config],
     volumes: Mapping[str, Config],
     of_host: list[HostPath],
-) -> Group:
+) -> ServiceGroup:
     """The service by itself. ``mounts`` are translated, and ``volumes`` is the top level."""
     is_single = _replicas(service) <= 1
     names: list[str] = []
@@ -47,7 +47,7 @@ def group_of(
     for one in of_host:
         if one.service == name and not is_template(one.path) and one.path not in _SYSTEM_PATHS:
             paths[one.path] = paths.get(one.path, False) or one.has_data
-    return Group((name,), tuple(dict.fromkeys(names)), paths, bool(names) and not is_single, has_tmpfs)
+    return ServiceGroup((name,), tuple(dict.fromkeys(names)), paths, bool(names) and not is_single, has_tmpfs)
 
 
 def _replicas(service: Config) -> int:

@@ -27,7 +27,7 @@ class Directory(NamedTuple):
     missing: ComposeError | None
 
 
-class Group(NamedTuple):
+class ServiceGroup(NamedTuple):
     """Services, by their names in the project, with the data that they need on one host. ``paths`` are that
     host's, each with whether it is written to. ``is_shared``: several tasks use it. ``has_tmpfs``: one of
     the volumes is in that host's memory, and unknown to the managers. ``owners`` are the services whose
@@ -40,7 +40,7 @@ class Group(NamedTuple):
     has_tmpfs: bool
     owners: frozenset[str] = frozenset()
 
-    def meets(self, other: "Group", is_apart: IsApart) -> bool:
+    def meets(self, other: "ServiceGroup", is_apart: IsApart) -> bool:
         """Whether one would see what the other writes, or they share a network."""
         if self.owners & other.owners:
             return True
@@ -63,7 +63,7 @@ class Absent(NamedTuple):
     portable: str
 
 
-class Storage(NamedTuple):
+class ProjectStorage(NamedTuple):
     """``directories`` are by their volumes' names, and include those of services that are left out. ``sent`` are
     the paths that travel as secrets, ``missing`` the errors for those that must exist and do not. ``singles``
     are the services by themselves, by name, without those that run on several hosts. ``home`` is the id of the
@@ -71,18 +71,20 @@ class Storage(NamedTuple):
 
     paths: ClientPaths
     directories: dict[str, Directory]
-    groups: list[Group]
+    groups: list[ServiceGroup]
     sent: list[str]
     missing: list[ComposeError]
     absent: list[Absent]
-    singles: dict[str, Group]
+    singles: dict[str, ServiceGroup]
     host_paths: list[HostPath]
     home: str = ""
 
 
-def merged(singles: Iterable[Group], is_apart: IsApart = lambda _outer, _inner: False) -> list[Group]:
+def merged(
+    singles: Iterable[ServiceGroup], is_apart: IsApart = lambda _outer, _inner: False
+) -> list[ServiceGroup]:
     """Joins the groups that share data, directly or through others."""
-    groups: list[Group] = []
+    groups: list[ServiceGroup] = []
     for single in singles:
         met = [group for group in groups if group.meets(single, is_apart)]
         groups = [group for group in groups if group not in met]
@@ -90,10 +92,10 @@ def merged(singles: Iterable[Group], is_apart: IsApart = lambda _outer, _inner: 
     return groups
 
 
-def _joined(groups: list[Group]) -> Group:
+def _joined(groups: list[ServiceGroup]) -> ServiceGroup:
     paths = {path: any(other.paths.get(path) for other in groups) for group in groups for path in group.paths}
     services = sorted(name for group in groups for name in group.services)
     volumes = sorted({name for group in groups for name in group.volumes})
     has_tmpfs = any(group.has_tmpfs for group in groups)
     owners = frozenset(name for group in groups for name in group.owners)
-    return Group(tuple(services), tuple(volumes), paths, is_shared=True, has_tmpfs=has_tmpfs, owners=owners)
+    return ServiceGroup(tuple(services), tuple(volumes), paths, is_shared=True, has_tmpfs=has_tmpfs, owners=owners)

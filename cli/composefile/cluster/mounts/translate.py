@@ -22,7 +22,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import (
 )
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths, TooLargeToSend
-from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, Storage, merged
+from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, ProjectStorage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.composefile.cluster.sidecars import owner_of
@@ -33,7 +33,7 @@ from pyswarm.common.command_lines import option
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 
 
-def add_mounts(project: Project, config: Config, notices: Notices) -> Storage:
+def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:
     """Gives the services in ``config`` their mounts, and the top level what they need. Raises InvalidValue."""
     mounts = _Mounts(project, config["volumes"])
     for name, service in config["services"].items():
@@ -91,7 +91,7 @@ class _Mounts:
         for part in (service, service["deploy"]):
             part["labels"] = without_path_labels(part.get("labels", {}))
 
-    def storage(self, notices: Notices) -> Storage:
+    def storage(self, notices: Notices) -> ProjectStorage:
         """Call it after ``add_to`` for all services."""
         of_host = self._host_paths(notices)
         singles = {
@@ -103,7 +103,7 @@ class _Mounts:
         }
         enabled = self._project.model["services"]
         sent = [one for name, one in self._all if name in enabled and self._is_sent(one)]
-        return Storage(
+        return ProjectStorage(
             self._paths,
             {directory.volume: directory for directory in self._directories.values()},
             [group for group in merged(singles.values()) if group.volumes or group.paths],

@@ -15,7 +15,7 @@ from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
 from pyswarm.cli.deploy.move_in.old_project.containers import endpoint_config
 from pyswarm.cli.deploy.move_in.old_project.replacement import can_reconnect_with_mac
-from pyswarm.cli.deploy.move_in.record import Move
+from pyswarm.cli.deploy.move_in.record import MoveInRecord
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.command_lines import command_line, in_quotes, option, quoted_command
@@ -83,7 +83,7 @@ def _stop_commands(containers: Sequence[ForeignContainer]) -> list[str]:
 class SharedBridges:
     """The networks of a move that other containers use too. All methods raise CliError."""
 
-    def __init__(self, client: Client, project: Project, move: Move, hosts: Sequence[ForeignHost]) -> None:
+    def __init__(self, client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> None:
         self._client, self._project, self._move, self._hosts = client, project.name, move, hosts
         self._server = next(host for host in hosts if host.id == move.node_id)
         self._engine = NodeEngine(client, move.node_id, newest_api=True)

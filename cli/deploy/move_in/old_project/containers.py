@@ -16,7 +16,7 @@ from pyswarm.cli.deploy.move_in.old_project.replacement import (
     network_owner_id,
     replacement_request,
 )
-from pyswarm.cli.deploy.move_in.record import Move, OldContainer
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, OldContainer
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import note, warn
 from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
@@ -88,7 +88,7 @@ def _picked(given: Mapping[str, Any], fields: Iterable[str]) -> dict[str, Any]:
 class OldProject:
     """The containers and bridges of a move, on their server. All methods raise CliError."""
 
-    def __init__(self, client: Client, project: Project, move: Move) -> None:
+    def __init__(self, client: Client, project: Project, move: MoveInRecord) -> None:
         self._client, self._move = client, move
         self._engine = NodeEngine(client, move.node_id, newest_api=True)
         self._start_order = _in_start_order(project, move.containers)

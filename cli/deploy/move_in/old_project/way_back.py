@@ -10,7 +10,7 @@ from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
 from pyswarm.cli.deploy.move_in.old_project.bridges import SharedBridges
 from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
-from pyswarm.cli.deploy.move_in.record import Move, forget_move
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, forget_move
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import has_ended
 from pyswarm.common.command_lines import option, quoted_command
@@ -18,7 +18,7 @@ from pyswarm.common.docker.foreign import ForeignHost
 from pyswarm.common.docker.labels import STACK_LABEL
 
 
-def go_back(client: Client, project: Project, move: Move, hosts: Sequence[ForeignHost]) -> str:
+def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> str:
     """Restores the old containers and their networks, and returns a line about the outcome. Raises CliError.
 
     Call it once the project's services are removed.

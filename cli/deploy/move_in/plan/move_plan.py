@@ -21,7 +21,7 @@ from pyswarm.cli.specs.digests import ImageResolver
 from pyswarm.common.command_lines import quoted_command
 
 
-class ImageVolume(NamedTuple):
+class AnonymousVolume(NamedTuple):
     """An anonymous volume at an image's ``VOLUME``, and the slot that gets it, such as ``shop_db.1``."""
 
     name: str
@@ -48,7 +48,7 @@ class MovePlan(NamedTuple):
     pins: dict[str, Pin]
     #: The names of the files' volumes that the swarm has no record of yet.
     unrecorded_volumes: list[str]
-    image_volumes: list[ImageVolume]
+    image_volumes: list[AnonymousVolume]
 
     @property
     def old_ports(self) -> frozenset[tuple[str, int]]:
@@ -143,7 +143,7 @@ def _unrecorded_volumes(client: Client, found: FoundProject, translation: Transl
     return sorted(on_server - {volume["Name"] for volume in recorded})
 
 
-def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[ImageVolume]:
+def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[AnonymousVolume]:
     """Yields the volumes of images with their slots, which are numbered without the containers' gaps."""
     specs = {spec["Name"]: spec for spec in translation.stack.services}
     counts: Counter[str] = Counter()
@@ -155,7 +155,7 @@ def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[Im
             continue
         slot = 0 if spec is not None and "Global" in spec.get("Mode", {}) else counts[name]
         for target, volume in container.mounts.of_image.items():
-            yield ImageVolume(volume, f"{name}.{slot}", target)
+            yield AnonymousVolume(volume, f"{name}.{slot}", target)
 
 
 def prepare(client: Client, plan: MovePlan) -> None:

@@ -14,7 +14,7 @@ from pyswarm.cli.deploy.move_in.mounts import file_references, match_mounts
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command, is_of_compose_1
 from pyswarm.cli.deploy.move_in.old_project.bridges import external_bridges
 from pyswarm.cli.deploy.move_in.old_project.containers import remember_bridge, remember_container
-from pyswarm.cli.deploy.move_in.record import Move, load_move
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, load_move
 from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.deploy.move_in.survey.names import find_aliases
 from pyswarm.cli.deploy.move_in.survey.server_paths import UPGRADE_NEEDED, choose_paths, with_live_paths
@@ -46,14 +46,16 @@ class FoundProject(NamedTuple):
     engine_api: str
     containers: list[ServiceContainer]
     #: The record to store when the move begins.
-    move: Move
+    move: MoveInRecord
     #: Whether an earlier command has begun the move.
     is_resumed: bool
     #: Whether the swarm's published ports answer over IPv6.
     has_ipv6_ports: bool = True
 
 
-def find_project(client: Client, project: Project, live_spellings: Sequence[str] = ()) -> FoundProject | Move:
+def find_project(
+    client: Client, project: Project, live_spellings: Sequence[str] = ()
+) -> FoundProject | MoveInRecord:
     """Returns the project that is to move in. If it has moved in already, returns the record of that move.
 
     ``live_spellings`` are the paths of ``--keep-live``. Raises CliError if the project cannot move in.
@@ -111,14 +113,14 @@ def _new_record(
     server: ForeignHost,
     containers: Sequence[ServiceContainer],
     inspected: Mapping[str, Mapping[str, Any]],
-    interrupted: Move | None,
+    interrupted: MoveInRecord | None,
     live_spellings: Sequence[str],
-) -> Move:
+) -> MoveInRecord:
     """Returns the record of the move. ``inspected`` are all of the project's containers, by their ID.
 
     An interrupted move has changed containers and removed networks, so its record wins over what the server shows.
     """
-    earlier = interrupted or Move(server.id, (), (), {}, {}, ())
+    earlier = interrupted or MoveInRecord(server.id, (), (), {}, {}, ())
     remembered = {container.id: container for container in earlier.containers}
     for container_id, inspection in inspected.items():
         remembered.setdefault(container_id, remember_container(project, inspection))
@@ -132,7 +134,7 @@ def _new_record(
     directory = _directory_on_server(containers)
     must_stay = {*live_spellings, *earlier.paths}
     paths = choose_paths(client, project, server, containers, directory=directory, must_stay=must_stay)
-    return Move(
+    return MoveInRecord(
         node_id=server.id,
         containers=tuple(remembered[container_id] for container_id in inspected),
         bridges=tuple(bridges.values()),
@@ -147,7 +149,7 @@ def _new_record(
     )
 
 
-def _is_over(move: Move, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
+def _is_over(move: MoveInRecord, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
     """Returns whether there is nothing to go back to: the move has succeeded, or a user has removed the old
     containers. Raises CliError if that is not known."""
     if move.is_finished:
@@ -184,7 +186,7 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
     )
 
 
-def _require_no_half_replaced(interrupted: Move, containers: Sequence[ForeignContainer]) -> None:
+def _require_no_half_replaced(interrupted: MoveInRecord, containers: Sequence[ForeignContainer]) -> None:
     """Raises CliError if the way back was interrupted while it replaced a container, which then exists twice."""
     names = {container.id: container.name for container in interrupted.containers}
     for container in containers:

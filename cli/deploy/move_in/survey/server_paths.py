@@ -23,7 +23,7 @@ from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.mounts import RelativeMount, client_paths, declared_by, portable_of
 from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, compose_command
-from pyswarm.cli.deploy.move_in.record import Move
+from pyswarm.cli.deploy.move_in.record import MoveInRecord
 from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command
@@ -148,7 +148,9 @@ def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
     return spellings
 
 
-def with_live_paths(client: Client, move: Move, spellings: Sequence[str]) -> tuple[Move, list[str]]:
+def with_live_paths(
+    client: Client, move: MoveInRecord, spellings: Sequence[str]
+) -> tuple[MoveInRecord, list[str]]:
     """Returns the record in which these copies are the server's live paths, and a line for the plan about each
     path that changes. Raises CliError unless the server has the paths."""
     added = {}

@@ -19,13 +19,13 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.snapshot import Snapshot
+    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 
 _STOP_TIMEOUT_S = 300.0
 _POLL_S = 1.0
 
 
-def apply_renames(client: Client, renames: Sequence[Rename], before: Snapshot) -> None:
+def apply_renames(client: Client, renames: Sequence[Rename], before: ProjectSnapshot) -> None:
     """Removes the former services, and returns once their successors can use their volumes. Raises CliError."""
     deadline_s = time.monotonic() + _STOP_TIMEOUT_S
     deployed_renames = [rename for rename in renames if rename.old in before.services]
@@ -59,7 +59,9 @@ def _try_to_adopt(client: Client, volume: ImageVolume, service_name: str, deadli
     return True
 
 
-def _wait_until_volumes_are_unused(client: Client, old_name: str, before: Snapshot, deadline_s: float) -> None:
+def _wait_until_volumes_are_unused(
+    client: Client, old_name: str, before: ProjectSnapshot, deadline_s: float
+) -> None:
     """Waits until no container of a removed service uses a volume. Raises CliError after the deadline."""
     tasks = before.tasks_of(before.services[old_name])
     container_ids = {task["Status"].get("ContainerStatus", {}).get("ContainerID") for task in tasks}

@@ -43,35 +43,35 @@ from pyswarm.cli.deploy.storage.data_guard.renames import (
 )
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command
-from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, named_mount
+from pyswarm.common.docker.image_volumes import UNCHECKED, RemountedVolume, named_mount
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
 
 @dataclass
-class Decision:
+class GuardDecision:
     """What becomes of the data that the checked services would start without."""
 
     #: All choices that apply to a service from now on, by the service's name.
-    moves: dict[str, list[MovedVolume]] = field(default_factory=dict)
+    moves: dict[str, list[RemountedVolume]] = field(default_factory=dict)
     renames: list[Rename] = field(default_factory=list)
     #: A sentence for each piece of data about which the user has to choose.
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
 
 
-def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> Decision:
+def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> GuardDecision:
     """Returns what becomes of the services' data. The decision counts only once ``require_answer`` accepts it.
 
     Raises CliError if the user's choice cannot be carried out.
     """
-    decision = Decision()
+    decision = GuardDecision()
     for service in services:
         if _is_checked(service):
             _check_service(project, service, decision)
     return decision
 
 
-def require_answer(project: ProjectFacts, decision: Decision) -> None:
+def require_answer(project: ProjectFacts, decision: GuardDecision) -> None:
     """Raises CliError if data would be left behind, and the user has not said what is to become of it."""
     if decision.problems and not project.choice.answer:
         keep_data = quoted_command(project.choice.command, option("--keep-data"))
@@ -113,7 +113,7 @@ def _is_checked(service: ServiceFacts) -> bool:
     return not is_cache(service.spec) and ONE_OFF_LABEL not in service.spec["Labels"]
 
 
-def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Decision) -> None:
+def _check_service(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> None:
     """Adds a service's renames and moves to the decision. Raises CliError."""
     moves = _checked_moves(service)
     volumes = project.image_volumes.get(service.name, ())
@@ -139,7 +139,7 @@ def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Decis
     decision.moves[service.name] = moves
 
 
-def _find_renames(project: ProjectFacts, service: ServiceFacts, decision: Decision) -> list[Rename]:
+def _find_renames(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> list[Rename]:
     """Returns the renames that lead to the service, and adds warnings to the decision. Raises CliError."""
     renames = renames_by_anonymous_volumes(project, service, decision.renames)
     if may_inherit_image_volumes(project, service):
@@ -156,9 +156,9 @@ def _new_moves(
     service: ServiceFacts,
     image: ImagePaths,
     volumes: Sequence[ImageVolume],
-    moves: Sequence[MovedVolume],
-    decision: Decision,
-) -> list[MovedVolume]:
+    moves: Sequence[RemountedVolume],
+    decision: GuardDecision,
+) -> list[RemountedVolume]:
     """Returns a move for each path with data that ``image`` no longer uses, and that ``moves`` do not cover.
 
     Adds each such path to the decision's problems. Raises CliError.
@@ -184,13 +184,13 @@ def _new_moves(
         if path not in sources:
             _refuse_impossible_keep(project, [volume for volume in volumes if volume.path == path])
         is_kept = project.choice.answer == "keep"
-        new_moves.append(MovedVolume(path, sources.get(path, ""), target if is_kept else ""))
+        new_moves.append(RemountedVolume(path, sources.get(path, ""), target if is_kept else ""))
     return new_moves
 
 
 def _unchecked_moves(
-    project: ProjectFacts, service: ServiceFacts, volumes: Sequence[ImageVolume], moves: Sequence[MovedVolume]
-) -> list[MovedVolume]:
+    project: ProjectFacts, service: ServiceFacts, volumes: Sequence[ImageVolume], moves: Sequence[RemountedVolume]
+) -> list[RemountedVolume]:
     """Returns a mark for each path with data that the node has to check, as the new image was not read."""
     if project.choice.answer == "empty":
         return []
@@ -203,10 +203,10 @@ def _unchecked_moves(
         # The Compose file tells PostgreSQL where its data is, so the image does not matter.
         paths.discard(FORMER_PGDATA)
     paths -= {move.path for move in moves}
-    return [MovedVolume(path, sources.get(path, ""), UNCHECKED) for path in sorted(paths)]
+    return [RemountedVolume(path, sources.get(path, ""), UNCHECKED) for path in sorted(paths)]
 
 
-def _checked_moves(service: ServiceFacts) -> list[MovedVolume]:
+def _checked_moves(service: ServiceFacts) -> list[RemountedVolume]:
     """Returns the earlier choices of the user, without the marks of unchecked paths."""
     return [move for move in service.earlier_moves if move.target != UNCHECKED]
 
@@ -261,7 +261,7 @@ def _empty_paths(
     service: ServiceFacts,
     image: ImagePaths,
     volumes: Sequence[ImageVolume],
-    moves: Sequence[MovedVolume],
+    moves: Sequence[RemountedVolume],
 ) -> frozenset[str]:
     """Returns the ``VOLUME`` paths of ``image`` that are new to the service, and would get an empty volume."""
     known_paths = set(mounts_of(service.spec))

@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths
-from pyswarm.common.docker.image_volumes import MovedVolume
+from pyswarm.common.docker.image_volumes import RemountedVolume
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Volume
@@ -63,7 +63,7 @@ class ServiceFacts(NamedTuple):
 
     spec: Spec
     #: What earlier runs of ``up`` have decided about the service's data, as far as it still applies.
-    earlier_moves: Sequence[MovedVolume]
+    earlier_moves: Sequence[RemountedVolume]
     #: The image of a container that runs now.
     running_image: ImagePaths | None = None
     #: The image in ``spec``.

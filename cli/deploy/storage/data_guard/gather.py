@@ -18,17 +18,17 @@ from pyswarm.cli.deploy.storage.data_guard.image_data import recorded, volume_re
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, container_paths, image_paths
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
-from pyswarm.common.docker.image_volumes import MovedVolume
+from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.types import NodeDescription
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Volume
-    from pyswarm.cli.deploy.snapshot import Snapshot
+    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 
 
 def project_facts(
-    name: str, snapshot: Snapshot, volumes: Sequence[Volume], defined: Collection[str], choice: DataChoice
+    name: str, snapshot: ProjectSnapshot, volumes: Sequence[Volume], defined: Collection[str], choice: DataChoice
 ) -> ProjectFacts:
     """Returns the facts about a project, from a snapshot of its services and the list of the swarm's volumes."""
     ready_nodes = {node["ID"]: node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"}
@@ -56,9 +56,9 @@ def project_facts(
 def service_facts(
     client: Client,
     project: ProjectFacts,
-    snapshot: Snapshot,
+    snapshot: ProjectSnapshot,
     request: ServiceRequest,
-    earlier_moves: Sequence[MovedVolume],
+    earlier_moves: Sequence[RemountedVolume],
 ) -> ServiceFacts:
     """Returns the facts about a service that is created or gets another image."""
     service = ServiceFacts(request.spec, earlier_moves)
@@ -74,7 +74,7 @@ def service_facts(
     return service
 
 
-def _running_image(client: Client, snapshot: Snapshot, name: str) -> ImagePaths | None:
+def _running_image(client: Client, snapshot: ProjectSnapshot, name: str) -> ImagePaths | None:
     """Returns the data paths of a running container of the service, or None if no container can be read."""
     if name not in snapshot.services:
         return None

@@ -3,23 +3,23 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
-from pyswarm.cli.deploy.storage.data_guard.decide import Decision, decide, require_answer
+from pyswarm.cli.deploy.storage.data_guard.decide import GuardDecision, decide, require_answer
 from pyswarm.cli.deploy.storage.data_guard.facts import ProjectFacts
 from pyswarm.cli.deploy.storage.data_guard.gather import service_facts
 from pyswarm.cli.shared.output import warn
-from pyswarm.common.docker.image_volumes import MovedVolume
+from pyswarm.common.docker.image_volumes import RemountedVolume
 from pyswarm.common.text import escaped
 
 
 def guard_services(
     client: Client,
     project: ProjectFacts,
-    snapshot: Snapshot,
+    snapshot: ProjectSnapshot,
     requests: Iterable[ServiceRequest],
-    earlier_moves: Mapping[str, Sequence[MovedVolume]],
-) -> Decision:
+    earlier_moves: Mapping[str, Sequence[RemountedVolume]],
+) -> GuardDecision:
     """Returns what becomes of the data of the requested services, which are created or get another image.
 
     It may pull images, and changes nothing else. Raises CliError if the user has to choose first.

@@ -9,10 +9,10 @@ from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, IMAGE_VOLUMES_LABEL
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.snapshot import Snapshot
+    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 
 
-def kept_with_data(snapshot: Snapshot, names: Iterable[str]) -> Iterator[str]:
+def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[str]:
     """A notice for each such service among ``names``."""
     for name in names:
         service = snapshot.services.get(name)

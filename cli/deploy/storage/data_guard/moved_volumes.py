@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
-from pyswarm.common.docker.image_volumes import UNCHECKED, MovedVolume, clean_path, moved_volumes, moves_label
+from pyswarm.common.docker.image_volumes import UNCHECKED, RemountedVolume, clean_path, moved_volumes, moves_label
 from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
 from pyswarm.common.docker.recorded_paths import bound_path
 from pyswarm.common.volumes.names import is_path
@@ -52,7 +52,7 @@ def of_source(volumes: Iterable[Volume], source: str) -> list[Volume]:
     return [volume for volume in volumes if pattern.fullmatch(volume["Name"])]
 
 
-def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[MovedVolume]:
+def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[RemountedVolume]:
     """The decisions that still apply. ``recorded`` are the paths of the service's volumes of its image."""
     labels = container_of(service["Spec"]).get("Labels") if service is not None else None
     sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | {
@@ -61,7 +61,7 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
     return [move for move in moved_volumes(labels or {}) if sources.get(move.path) == move.source]
 
 
-def with_moves(spec: dict[str, Any], moves: Sequence[MovedVolume]) -> dict[str, Any]:
+def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[str, Any]:
     """The spec that carries the decisions out. Nodes do that for the volumes of images."""
     if not moves:
         return spec
@@ -82,13 +82,15 @@ def with_moves(spec: dict[str, Any], moves: Sequence[MovedVolume]) -> dict[str, 
     return spec
 
 
-def with_shared(moves: Mapping[str, list[MovedVolume]], specs: Mapping[str, Json]) -> dict[str, list[MovedVolume]]:
+def with_shared(
+    moves: Mapping[str, list[RemountedVolume]], specs: Mapping[str, Json]
+) -> dict[str, list[RemountedVolume]]:
     """By service. Those that have a renamed service's anonymous volume by ``volumes_from`` keep it too."""
     formers = {move.source: move.former_source for own in moves.values() for move in own if move.former_source}
     return {
         name: own
         + [
-            MovedVolume(path, mount["Source"], path, formers[mount["Source"]])
+            RemountedVolume(path, mount["Source"], path, formers[mount["Source"]])
             for path, mount in mounts_of(specs[name]).items()
             if mount.get("Source") in formers and all(move.path != path for move in own)
         ]
@@ -96,7 +98,7 @@ def with_shared(moves: Mapping[str, list[MovedVolume]], specs: Mapping[str, Json
     }
 
 
-def still_needed(moves: Iterable[MovedVolume], image: ImagePaths) -> list[MovedVolume]:
+def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[RemountedVolume]:
     """Without those that an image has undone, or has outdated by moving on."""
     return [
         move
@@ -157,7 +159,7 @@ def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
     return path if is_below(path, only) else only
 
 
-def move_notices(name: str, moves: Iterable[MovedVolume]) -> Iterator[str]:
+def move_notices(name: str, moves: Iterable[RemountedVolume]) -> Iterator[str]:
     """Yields a notice for each mount in which a service differs from its file, as ``down`` forgets the choice."""
     for path, source, target, _ in moves:
         if source and target not in (path, UNCHECKED):

@@ -12,7 +12,7 @@ from pyswarm.cli.deploy.storage.data_guard.moved_volumes import mounts_of, of_so
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.image import repository_of
-from pyswarm.common.docker.image_volumes import MovedVolume
+from pyswarm.common.docker.image_volumes import RemountedVolume
 
 
 class Rename(NamedTuple):
@@ -25,7 +25,7 @@ class Rename(NamedTuple):
     #: The volumes of the old service's image, which the new service adopts.
     volumes: Sequence[ImageVolume] = ()
     #: For an anonymous volume of the Compose file: the change that mounts the old service's volume instead.
-    anonymous_move: MovedVolume | None = None
+    anonymous_move: RemountedVolume | None = None
 
 
 def may_inherit_image_volumes(project: ProjectFacts, service: ServiceFacts) -> bool:
@@ -96,7 +96,7 @@ def renames_by_anonymous_volumes(
             if len(former_sources) > 1 or _has_other_successor(old_name, service.name, other_renames):
                 remedy = f"mount an external volume with the name '{former_source}' there"
                 raise _ambiguous_rename(project, problem, remedy)
-            move = MovedVolume(path, source, target=path, former_source=former_source)
+            move = RemountedVolume(path, source, target=path, former_source=former_source)
             renames.append(Rename(old_name, service.name, problem, anonymous_move=move))
     return renames
 

@@ -16,7 +16,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, Directory
 from pyswarm.cli.deploy.storage.directories import baseline as rules
-from pyswarm.cli.deploy.storage.directories.baseline import Baseline, Decision
+from pyswarm.cli.deploy.storage.directories.baseline import DirectoryBaseline, EditDecision
 from pyswarm.cli.deploy.storage.directories.scan import Scan, scan
 from pyswarm.cli.deploy.storage.directories.seeding import changes_archive, upload_pieces
 from pyswarm.cli.deploy.storage.transfer import TransferCutOff
@@ -47,7 +47,7 @@ class Edits(NamedTuple):
 
     directory: Directory
     warnings: list[str]
-    decision: Decision = Decision(Baseline())
+    decision: EditDecision = EditDecision(DirectoryBaseline())
     local: Scan = Scan({}, {})
     content: bytes = b""
     version: int = 0
@@ -112,7 +112,7 @@ class Editor:
         if info.is_outdated:
             return _unsent(directory, f"{info.hostname} or a manager runs an earlier release of pyswarm")
         try:
-            stored = unpacked(info.content, Baseline) if info.content and not is_new else None
+            stored = unpacked(info.content, DirectoryBaseline) if info.content and not is_new else None
         except InvalidArgument as exc:
             return _unsent(directory, str(exc))
         try:
@@ -123,7 +123,7 @@ class Editor:
         if stored is None:
             return self._first(directory, info, local, is_new)
         if stored.data or (not self._resend and rules.is_unchanged(stored, local.entries, info.epoch)):
-            return self._edits(directory, info, local, stored, Decision(stored))
+            return self._edits(directory, info, local, stored, EditDecision(stored))
         if info.operation_id:
             wait_ended(self._client, self._client.get(f"/pyswarm/operations/{info.operation_id}"))
             return self.plan(directory)
@@ -195,13 +195,18 @@ class Editor:
         # A volume that a user has restored lacks the label, and its files are all older than itself.
         is_original = info.is_original and INNER_LABEL in info.labels
         first = rules.first(local.entries, found, info.epoch, is_original=is_original)
-        edits = self._edits(directory, info, local, None, Decision(first))
+        edits = self._edits(directory, info, local, None, EditDecision(first))
         if first.data and not is_new:
             return edits._replace(warnings=[self._data_warning(directory, info, first)])
         return edits
 
     def _edits(
-        self, directory: Directory, info: BaselineInfo, local: Scan, stored: Baseline | None, decision: Decision
+        self,
+        directory: Directory,
+        info: BaselineInfo,
+        local: Scan,
+        stored: DirectoryBaseline | None,
+        decision: EditDecision,
     ) -> Edits:
         users = {n: one for n, one in self._deployed.items() if directory.volume in mounted_volumes(one["Spec"])}
         jobs = {name: one for name, one in users.items() if is_job(mode_of(one["Spec"]))}
@@ -217,7 +222,7 @@ class Editor:
             warnings.insert(0, self._data_warning(directory, info, decision.baseline))
         return Edits(directory, warnings, decision, local, content, info.version, (*sorted(users),), (*reruns,))
 
-    def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: Baseline) -> str:
+    def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: DirectoryBaseline) -> str:
         """Returns the warning for a directory whose volume is data, with the command that copies a file there."""
         source = typed_path(os.path.join(directory.path, "FILE"))
         copy = quoted_command(typed_compose(), "cp", source, self._writable_place(directory))
@@ -254,7 +259,7 @@ def _path(directory: Directory, action: str) -> str:
     return f"/pyswarm/volumes/{quote(directory.volume)}/{action}"
 
 
-def _content(baseline: Baseline) -> bytes:
+def _content(baseline: DirectoryBaseline) -> bytes:
     content = packed(baseline)
     return content if len(content) <= MAX_BASELINE_BYTES else packed(rules.without_history(baseline))
 
@@ -263,14 +268,14 @@ def _unsent(directory: Directory, why: str) -> Edits:
     return Edits(directory, [f"edits in {directory.portable} are not sent: {why}"])
 
 
-def _has_edits_beside_data(local: Scan, baseline: Baseline) -> bool:
+def _has_edits_beside_data(local: Scan, baseline: DirectoryBaseline) -> bool:
     """Returns whether the volume is data, and the directory has changed since the volume was filled."""
     if not baseline.data or rules.is_empty(local.entries):
         return False
     return rules.fingerprint(local.entries) != baseline.fingerprint
 
 
-def _warnings(directory: Directory, decision: Decision) -> Iterator[str]:
+def _warnings(directory: Directory, decision: EditDecision) -> Iterator[str]:
     baseline, portable = decision.baseline, directory.portable
     for names, text in (
         (decision.kept, "not sent, as containers have their own"),

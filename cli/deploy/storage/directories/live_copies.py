@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_within
-from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.storage.directories.live_baseline import LocalFile
 from pyswarm.cli.deploy.storage.placement.decide import Recording
@@ -71,7 +71,7 @@ class _Record(NamedTuple):
 def live_copies(
     project: str,
     host_paths: Mapping[str, str],
-    storage: Storage,
+    storage: ProjectStorage,
     specs: Mapping[str, Mapping[str, Any]],
     volumes: Sequence[Volume],
     recordings: Sequence[Recording],

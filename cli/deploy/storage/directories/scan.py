@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, walk
-from pyswarm.cli.deploy.storage.directories.baseline import Entry
+from pyswarm.cli.deploy.storage.directories.baseline import DirectoryEntry
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
 #: It differs between clones, and changes with commands that edit nothing.
@@ -18,7 +18,7 @@ _MODE_BITS = stat.S_IXUSR | stat.S_IROTH
 class Scan(NamedTuple):
     """Both are by name, and leave out the top and the directories that are volumes themselves."""
 
-    entries: dict[bytes, Entry]
+    entries: dict[bytes, DirectoryEntry]
     found: dict[bytes, Found]
 
 
@@ -33,7 +33,7 @@ def scan(directory: Directory) -> Scan:
         if len(found) > MAX_FILES or size_bytes > MAX_BYTES:
             raise ValueError(f"it has more than {MAX_FILES:,} files or {MAX_BYTES // 1024**3} GiB")
     entries = {
-        name: Entry(digest_of(one.path, one.mode), one.mode & _MODE_BITS if stat.S_ISREG(one.mode) else 0)
+        name: DirectoryEntry(digest_of(one.path, one.mode), one.mode & _MODE_BITS if stat.S_ISREG(one.mode) else 0)
         for name, one in found.items()
     }
     return Scan(entries, found)

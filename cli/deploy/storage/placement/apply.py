@@ -6,7 +6,7 @@ from typing import Any
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
 from pyswarm.cli.composefile.convert.stack import Stack
-from pyswarm.cli.deploy.storage.placement.decide import Decision, Recording
+from pyswarm.cli.deploy.storage.placement.decide import PlacementDecision, Recording
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import emit, warn
 from pyswarm.common.docker.labels import HOST_LABEL, PORT_HOST_LABEL
@@ -16,7 +16,7 @@ from pyswarm.common.text import escaped
 Spec = dict[str, Any]
 
 
-def with_placement(stack: Stack, decision: Decision) -> Stack:
+def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
     """Returns the stack with the decision's partners, pins and labels in its services' specs."""
     specs = []
     for spec in stack.services:

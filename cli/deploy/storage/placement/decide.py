@@ -28,9 +28,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below
-from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory, ServiceGroup
 from pyswarm.cli.composefile.cluster.notices import Notices
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.groups import (
     SplitGroup,
     candidate_hosts,
@@ -59,13 +59,13 @@ class Seed(NamedTuple):
     """A directory of the client whose volume does not exist yet, and the host that gets the volume."""
 
     directory: Directory
-    host: Host
+    host: PlacementHost
 
 
 class Recording(NamedTuple):
     """A request to the managers to record the paths of some services on a host."""
 
-    host: Host
+    host: PlacementHost
     #: The value of each service's ``PATHS_LABEL``, by the service's name.
     services: dict[str, str]
     #: The paths that have no record yet.
@@ -80,7 +80,7 @@ class Recording(NamedTuple):
 
 
 @dataclass
-class Decision:
+class PlacementDecision:
     """What ``up`` does for the project's data. The dictionaries are by the name of a service."""
 
     #: The constraint that keeps a service on the host of its data.
@@ -96,9 +96,9 @@ class Decision:
     notices: list[str] = field(default_factory=list)
 
 
-def decide(facts: Facts) -> Decision:
+def decide(facts: PlacementFacts) -> PlacementDecision:
     """Returns what ``up`` does for the project's data. Raises CliError if a service could start without it."""
-    decision = Decision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
+    decision = PlacementDecision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
     decision.port_hosts = port_hosts(facts)
     decision.notices += old_manager_notices(facts, decision.port_hosts)
     if not facts.hosts:
@@ -115,7 +115,7 @@ def decide(facts: Facts) -> Decision:
     return decision
 
 
-def groups_needing_room(facts: Facts) -> list[Group]:
+def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
     """Returns the groups whose first host the client chooses, for which it must know which hosts have room."""
     if not facts.managers_keep_groups:
         return []
@@ -129,7 +129,7 @@ def groups_needing_room(facts: Facts) -> list[Group]:
     return groups
 
 
-def _refuse_groups_that_need_hosts(facts: Facts) -> None:
+def _refuse_groups_that_need_hosts(facts: PlacementFacts) -> None:
     """Raises CliError if a group needs a host, for managers that are too old to list the hosts."""
     for group in groups_to_place(facts):
         if needs_host(facts, group):
@@ -137,7 +137,11 @@ def _refuse_groups_that_need_hosts(facts: Facts) -> None:
 
 
 def _place_group(
-    facts: Facts, decision: Decision, group: Group, shares: Mapping[str, str], volume_counts: Counter[str]
+    facts: PlacementFacts,
+    decision: PlacementDecision,
+    group: ServiceGroup,
+    shares: Mapping[str, str],
+    volume_counts: Counter[str],
 ) -> list[PathRecords]:
     """Adds a group's seeds, records, pins and partners to the decision. Returns the records of its paths."""
     candidates = candidate_hosts(facts, group, shares)
@@ -165,7 +169,7 @@ def _place_group(
     return all_records
 
 
-def _seeds(facts: Facts, group: Group, host: Host) -> list[Seed]:
+def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> list[Seed]:
     """Returns the volumes that the host gets for the group's directories. Raises CliError."""
     seeds = []
     for directory in facts.directories_to_seed(group):
@@ -180,7 +184,9 @@ def _seeds(facts: Facts, group: Group, host: Host) -> list[Seed]:
     return seeds
 
 
-def _add_records(facts: Facts, decision: Decision, records: PathRecords, required: Host | None) -> None:
+def _add_records(
+    facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, required: PlacementHost | None
+) -> None:
     """Adds the labels that name a group's recorded paths to the decision, and the request that records them."""
     labels = {}
     claimed_paths: set[str] = set()
@@ -205,7 +211,7 @@ def _add_records(facts: Facts, decision: Decision, records: PathRecords, require
     decision.recordings.append(Recording(records.host, labels, new_paths, adopts))
 
 
-def _must_be_pinned(facts: Facts, records: PathRecords, candidates: Sequence[Host]) -> bool:
+def _must_be_pinned(facts: PlacementFacts, records: PathRecords, candidates: Sequence[PlacementHost]) -> bool:
     """Returns whether a group has data on its host that no record keeps it with."""
     unrecorded = records.unrecorded_paths()
     if needs_pin(facts, records.group._replace(paths=unrecorded)):
@@ -219,7 +225,9 @@ def _must_be_pinned(facts: Facts, records: PathRecords, candidates: Sequence[Hos
     return is_in_doubt and bool(unrecorded) and facts.pin_of(records.group) == records.host.constraint
 
 
-def _add_pin(facts: Facts, decision: Decision, records: PathRecords, candidates: Sequence[Host]) -> None:
+def _add_pin(
+    facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
+) -> None:
     """Pins a group to its host, with a notice that names the data and any labels that would avoid the pin."""
     group, host, unrecorded = records.group, records.host, records.unrecorded_paths()
     for name in facts.wanted_names(group):
@@ -235,13 +243,15 @@ def _add_pin(facts: Facts, decision: Decision, records: PathRecords, candidates:
             decision.notices.append(f"{keys}: a path in {path} has moved, and {host.name} has its outdated copy")
 
 
-def _shown_volume(facts: Facts, volume: str) -> str:
+def _shown_volume(facts: PlacementFacts, volume: str) -> str:
     """Returns how a message names a volume: as ``./data`` if it stands for a directory of the client."""
     directory = facts.storage.directories.get(volume)
     return f"volume {volume}" if directory is None else directory.portable
 
 
-def _leave_unpinned(facts: Facts, decision: Decision, records: PathRecords, candidates: Sequence[Host]) -> None:
+def _leave_unpinned(
+    facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
+) -> None:
     """Names the partners in a group that needs no pin, and adds a notice if records replace an earlier pin."""
     group = records.group
     if facts.managers_keep_groups:
@@ -255,7 +265,7 @@ def _leave_unpinned(facts: Facts, decision: Decision, records: PathRecords, cand
         )
 
 
-def _new_partners(facts: Facts, group: Group) -> dict[str, list[str]]:
+def _new_partners(facts: PlacementFacts, group: ServiceGroup) -> dict[str, list[str]]:
     """Returns the partners of each service of the group whose first task will create a volume.
 
     Services are created one after the other, and the first must not get a host that suits only itself.
@@ -274,7 +284,7 @@ def _new_partners(facts: Facts, group: Group) -> dict[str, list[str]]:
     return partners
 
 
-def _earlier_partners(facts: Facts) -> dict[str, list[str]]:
+def _earlier_partners(facts: PlacementFacts) -> dict[str, list[str]]:
     """Returns the partners that deployed services keep although their volumes exist, so that no spec changes.
 
     A partner that has left the group is dropped, or tasks would wait for it after the volumes were removed.
@@ -290,13 +300,15 @@ def _earlier_partners(facts: Facts) -> dict[str, list[str]]:
     return partners
 
 
-def _creates_volume(facts: Facts, group: Group, name: str) -> bool:
+def _creates_volume(facts: PlacementFacts, group: ServiceGroup, name: str) -> bool:
     """Returns whether the service mounts a volume of the group that neither exists nor will be seeded."""
     volumes = facts.wanted[name].mount_sources.intersection(group.volumes)
     return any(volume not in facts.copies and volume not in facts.storage.directories for volume in volumes)
 
 
-def _add_share_uses(facts: Facts, decision: Decision, split: SplitGroup, backup_notices: Notices) -> None:
+def _add_share_uses(
+    facts: PlacementFacts, decision: PlacementDecision, split: SplitGroup, backup_notices: Notices
+) -> None:
     """Adds the paths that are on network file systems to their services' labels. They get no backups."""
     for key in facts.wanted_keys(split.whole):
         for path, is_written in facts.storage.singles[key].paths.items():
@@ -309,7 +321,7 @@ def _add_share_uses(facts: Facts, decision: Decision, split: SplitGroup, backup_
                 backup_notices.add(left_out_notice(path, why), key)
 
 
-def _add_backup_notices(facts: Facts, records: PathRecords, backup_notices: Notices) -> None:
+def _add_backup_notices(facts: PlacementFacts, records: PathRecords, backup_notices: Notices) -> None:
     """Adds a notice for each path that gets no backups because of the host on which it is."""
     host, mounts = records.host, records.mounts_without_backups()
     for mount in mounts:
@@ -324,7 +336,7 @@ def _add_backup_notices(facts: Facts, records: PathRecords, backup_notices: Noti
             backup_notices.add(notice, mount.service)
 
 
-def _notices_of_left_out_paths(facts: Facts) -> list[str]:
+def _notices_of_left_out_paths(facts: PlacementFacts) -> list[str]:
     """Returns a notice for each written path that the Compose file alone keeps from having its own backups."""
     notices = Notices()
     for mount in facts.storage.host_paths:

@@ -7,13 +7,13 @@ in the swarm, such as ``shop_db``.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.storage import Directory, Group, Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory, ProjectStorage, ServiceGroup
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.common.docker.recorded_paths import PathUse
 from pyswarm.common.types.hosts import PathDetails, PathState
 
 
-class Host(NamedTuple):
+class PlacementHost(NamedTuple):
     """A node of the swarm, and what it has at the paths that the project mounts."""
 
     id: str
@@ -48,7 +48,7 @@ class Host(NamedTuple):
         return self.path_states.get(path) in (PathState.MISSING, PathState.EMPTY)
 
 
-class Member(NamedTuple):
+class PortHostCandidate(NamedTuple):
     """A node of the swarm, as far as the choice of a port host depends on it."""
 
     name: str
@@ -57,7 +57,7 @@ class Member(NamedTuple):
     is_old_manager: bool
 
 
-class VolumeCopy(NamedTuple):
+class VolumeOnNode(NamedTuple):
     """A volume or a recorded path on one node. Several nodes can have a volume of the same name."""
 
     node_id: str
@@ -100,21 +100,21 @@ class DeployedService(NamedTuple):
     port_host_id: str
 
 
-class Facts(NamedTuple):
+class PlacementFacts(NamedTuple):
     """Everything that the decision depends on."""
 
     project: str
-    storage: Storage
+    storage: ProjectStorage
     wanted: Mapping[str, WantedService]
     deployed: Mapping[str, DeployedService]
     #: The copies of all volumes and recorded paths in the swarm, by the volume's name or the path.
-    copies: Mapping[str, Sequence[VolumeCopy]]
+    copies: Mapping[str, Sequence[VolumeOnNode]]
     #: The ID of the node from which the project has moved in, or is moving in. Empty for any other project.
     server_id: str = ""
     #: All nodes by their IDs, if the project has moved in and a service has ports on its host. Empty otherwise.
-    members: Mapping[str, Member] = {}
+    members: Mapping[str, PortHostCandidate] = {}
     #: All nodes, the oldest first. Empty if no group needs a host, or if the managers are too old to list them.
-    hosts: Sequence[Host] = ()
+    hosts: Sequence[PlacementHost] = ()
     #: The IDs of the nodes that meet a service's own constraints, by the service's name.
     allowed_node_ids: Mapping[str, frozenset[str]] = {}
     #: The IDs of the nodes that have no room for a group with new data, by the group's ``services``.
@@ -126,26 +126,26 @@ class Facts(NamedTuple):
         """Returns the name in the swarm of the service that has this key in the Compose file."""
         return service_name(self.project, key)
 
-    def all_names(self, group: Group) -> list[str]:
+    def all_names(self, group: ServiceGroup) -> list[str]:
         """Returns the names of all the group's services, including those of inactive profiles."""
         return [self.name_of(key) for key in group.services]
 
-    def wanted_keys(self, group: Group) -> list[str]:
+    def wanted_keys(self, group: ServiceGroup) -> list[str]:
         """Returns the keys of the group's services that are active in this ``up``."""
         return [key for key in group.services if self.name_of(key) in self.wanted]
 
-    def wanted_names(self, group: Group) -> list[str]:
+    def wanted_names(self, group: ServiceGroup) -> list[str]:
         """Returns the names of the group's services that are active in this ``up``."""
         return [self.name_of(key) for key in self.wanted_keys(group)]
 
-    def allowed_hosts(self, group: Group) -> list[Host]:
+    def allowed_hosts(self, group: ServiceGroup) -> list[PlacementHost]:
         """Returns the hosts that meet the constraints of all the group's active services."""
         hosts = list(self.hosts)
         for name in self.wanted_names(group):
             hosts = [host for host in hosts if host.id in self.allowed_node_ids[name]]
         return hosts
 
-    def pin_of(self, group: Group) -> str:
+    def pin_of(self, group: ServiceGroup) -> str:
         """Returns the constraint that an earlier ``up`` has added for the group's data, or an empty text."""
         for name in self.all_names(group):
             if name in self.deployed and self.deployed[name].pin:
@@ -159,11 +159,11 @@ class Facts(NamedTuple):
                 return service.path_uses[path]
         return None
 
-    def existing_volumes(self, group: Group) -> dict[str, Sequence[VolumeCopy]]:
+    def existing_volumes(self, group: ServiceGroup) -> dict[str, Sequence[VolumeOnNode]]:
         """Returns the copies of those of the group's volumes that exist on some host, by the volume's name."""
         return {volume: self.copies[volume] for volume in group.volumes if volume in self.copies}
 
-    def unrecorded_volumes(self, group: Group) -> list[str]:
+    def unrecorded_volumes(self, group: ServiceGroup) -> list[str]:
         """Returns the group's volumes that exist on some host, but of which the managers have no record."""
         unrecorded = []
         for volume, copies in self.existing_volumes(group).items():
@@ -171,7 +171,7 @@ class Facts(NamedTuple):
                 unrecorded.append(volume)
         return unrecorded
 
-    def directories_to_seed(self, group: Group) -> list[Directory]:
+    def directories_to_seed(self, group: ServiceGroup) -> list[Directory]:
         """Returns the client's directories that an active service of the group mounts, and that have no volume."""
         mounted: set[str] = set()
         for name in self.wanted_names(group):
@@ -182,17 +182,17 @@ class Facts(NamedTuple):
                 directories.append(self.storage.directories[volume])
         return directories
 
-    def is_new(self, group: Group) -> bool:
+    def is_new(self, group: ServiceGroup) -> bool:
         """Returns whether this ``up`` creates one of the group's services, or seeds one of its volumes."""
         has_new_service = any(name not in self.deployed for name in self.wanted_names(group))
         return has_new_service or bool(self.directories_to_seed(group))
 
-    def is_recorded_for(self, group: Group, path: str, host: Host) -> bool:
+    def is_recorded_for(self, group: ServiceGroup, path: str, host: PlacementHost) -> bool:
         """Returns whether a record says that the host has the group's current data at the path."""
         details = host.details(path)
         return not details.is_outdated and any(name in details.services for name in self.all_names(group))
 
-    def hosts_with_records(self, group: Group) -> dict[str, list[Host]]:
+    def hosts_with_records(self, group: ServiceGroup) -> dict[str, list[PlacementHost]]:
         """Returns the hosts on which the group's paths are recorded, by path. Other paths are left out."""
         hosts_by_path = {}
         for path in group.paths:
@@ -206,11 +206,11 @@ class Facts(NamedTuple):
         return {mount.path for mount in self.storage.host_paths if mount.is_wanted}
 
 
-def written_paths(group: Group) -> list[str]:
+def written_paths(group: ServiceGroup) -> list[str]:
     """Returns the paths of the host to which the group's services write."""
     return [path for path, is_written in group.paths.items() if is_written]
 
 
-def hostnames(hosts: Iterable[Host]) -> str:
+def hostnames(hosts: Iterable[PlacementHost]) -> str:
     """Returns the names of the hosts for a message, separated by commas."""
     return ", ".join(host.name for host in hosts)

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage.placement.decide import groups_needing_room
 from pyswarm.cli.deploy.storage.placement.facts import (
     DeployedService,
-    Facts,
-    Host,
-    Member,
-    VolumeCopy,
+    PlacementFacts,
+    PlacementHost,
+    PortHostCandidate,
+    VolumeOnNode,
     WantedService,
 )
 from pyswarm.cli.deploy.storage.placement.groups import groups_to_place
@@ -48,15 +48,15 @@ def complete_volumes(client: Client) -> list[Volume]:
 def gather_facts(
     client: Client,
     stack: Stack,
-    storage: Storage,
+    storage: ProjectStorage,
     deployed: Mapping[str, Service],
     skipped: Collection[str],
     volumes: Sequence[Volume],
     server_id: str,
-) -> Facts:
+) -> PlacementFacts:
     """Returns the facts for a stack. The hosts are asked only about the groups whose placement depends on them."""
     specs = {spec["Name"]: spec for spec in stack.services}
-    facts = Facts(
+    facts = PlacementFacts(
         project=stack.name,
         storage=storage,
         wanted={name: _wanted_service(spec, is_sent=name not in skipped) for name, spec in specs.items()},
@@ -97,9 +97,9 @@ def _answers_only_on_its_host(spec: Spec) -> bool:
     return has_host_port or any(network["Target"] == "host" for network in networks)
 
 
-def _member(node: Node) -> Member:
+def _member(node: Node) -> PortHostCandidate:
     description = msgspec.convert(node["Description"], NodeDescription)
-    return Member(
+    return PortHostCandidate(
         name=description.hostname or node["ID"],
         takes_tasks=node["Status"]["State"] == "ready" and node["Spec"]["Availability"] == "active",
         is_old_manager=node["Spec"]["Role"] == "manager" and read_by(description) < features.PORT_HOSTS,
@@ -116,18 +116,18 @@ def _deployed_service(service: Service) -> DeployedService:
     )
 
 
-def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeCopy]]:
-    copies: dict[str, list[VolumeCopy]] = {}
+def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeOnNode]]:
+    copies: dict[str, list[VolumeOnNode]] = {}
     for volume in volumes:
         record = volume["Pyswarm"]
         users = tuple(claim["ServiceName"] for claim in record["Claims"])
         is_recorded = bool(users) or "Settings" in record
-        copy = VolumeCopy(record["NodeID"], record["Hostname"], users, is_recorded)
+        copy = VolumeOnNode(record["NodeID"], record["Hostname"], users, is_recorded)
         copies.setdefault(volume["Name"], []).append(copy)
     return copies
 
 
-def _with_hosts(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Facts:
+def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
     """Adds the nodes to the facts: which services may run on them, and what they have at the groups' paths."""
     groups = groups_to_place(facts)
     if not groups:
@@ -152,7 +152,7 @@ def _with_hosts(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Fact
     )
 
 
-def _with_room(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Facts:
+def _with_room(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
     """Adds to the facts on which nodes the scheduler finds no room for the groups that get their first host."""
     full_node_ids = {}
     # One request for each group, because the leader limits the number of tasks in a request.
@@ -163,11 +163,11 @@ def _with_room(client: Client, facts: Facts, specs: Mapping[str, Spec]) -> Facts
     return facts._replace(full_node_ids=full_node_ids)
 
 
-def _ask_nodes(client: Client, query: Mapping[str, Any]) -> list[api.Host]:
-    return msgspec.convert(client.post(_HOSTS_ROUTE, query), list[api.Host])
+def _ask_nodes(client: Client, query: Mapping[str, Any]) -> list[api.HostAnswer]:
+    return msgspec.convert(client.post(_HOSTS_ROUTE, query), list[api.HostAnswer])
 
 
-def _host(node: api.Host, paths: Sequence[str], hostname_counts: Counter[str]) -> Host:
+def _host(node: api.HostAnswer, paths: Sequence[str], hostname_counts: Counter[str]) -> PlacementHost:
     # A constraint by hostname still holds after the host has joined again, which gives it a new ID.
     if hostname_counts[node.hostname.lower()] == 1 and _PLAIN_HOSTNAME.fullmatch(node.hostname):
         constraint = f"node.hostname=={node.hostname}"
@@ -179,7 +179,7 @@ def _host(node: api.Host, paths: Sequence[str], hostname_counts: Counter[str]) -
         if not (node.keeps_any_spelling or path.isprintable()):
             reason = "has a character that managers of release 0.5 do not accept; upgrade them"
             path_details[path] = msgspec.structs.replace(details, left_out=reason)
-    return Host(
+    return PlacementHost(
         id=node.id,
         name=node.hostname or node.id,
         constraint=constraint,

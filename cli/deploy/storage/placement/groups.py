@@ -13,22 +13,22 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below
-from pyswarm.cli.composefile.cluster.mounts.storage import Group, merged
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup, merged
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.pins import needs_host
 
 
 class SplitGroup(NamedTuple):
     """A group of the Compose file, and what the hosts' answers make of it."""
 
-    whole: Group
+    whole: ServiceGroup
     #: The network file system that a path is on, by path.
     shares: Mapping[str, str]
     #: The groups that each get one host. They have an active service, and no paths that are on shares.
-    groups: list[Group]
+    groups: list[ServiceGroup]
 
 
-def groups_to_place(facts: Facts) -> list[Group]:
+def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
     """Returns the groups of the Compose file whose placement depends on what the hosts have.
 
     The others are single services that mount only volumes, which the managers keep with those volumes.
@@ -45,14 +45,14 @@ def groups_to_place(facts: Facts) -> list[Group]:
     return groups
 
 
-def split_groups(facts: Facts) -> list[SplitGroup]:
+def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
     """Returns the groups to place, each split at its shares and at the parents whose paths have moved away."""
     splits = []
     shares: dict[str, str] = {}
     for whole in groups_to_place(facts):
         # Several groups can read one path. A share that an earlier group has found counts for them too.
         shares = shares | _find_shares(facts, whole)
-        groups: list[Group] = []
+        groups: list[ServiceGroup] = []
         for group in merged(_single_services(facts, whole, whole.paths.keys() - shares.keys())):
             parts = movable_parts(facts, group)
             groups += parts if _has_come_apart(facts, group, parts) else [group]
@@ -60,7 +60,7 @@ def split_groups(facts: Facts) -> list[SplitGroup]:
     return splits
 
 
-def movable_parts(facts: Facts, group: Group) -> list[Group]:
+def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGroup]:
     """Returns the parts of a group that the managers can move separately.
 
     A parent directory that is only read, left out of backups or too large joins no service to the paths in it.
@@ -76,7 +76,7 @@ def movable_parts(facts: Facts, group: Group) -> list[Group]:
     return merged(_single_services(facts, group, group.paths), is_separate)
 
 
-def candidate_hosts(facts: Facts, group: Group, shares: Mapping[str, str]) -> list[Host]:
+def candidate_hosts(facts: PlacementFacts, group: ServiceGroup, shares: Mapping[str, str]) -> list[PlacementHost]:
     """Returns the hosts that meet the group's constraints and have its shares mounted, or do not answer.
 
     If no such host has the shares, all hosts that meet the constraints are returned.
@@ -90,7 +90,9 @@ def candidate_hosts(facts: Facts, group: Group, shares: Mapping[str, str]) -> li
     return with_shares or allowed
 
 
-def _single_services(facts: Facts, group: Group, kept_paths: Collection[str]) -> list[Group]:
+def _single_services(
+    facts: PlacementFacts, group: ServiceGroup, kept_paths: Collection[str]
+) -> list[ServiceGroup]:
     """Returns a group for each service of ``group``, with only those of its paths that are in ``kept_paths``."""
     singles = []
     for key in group.services:
@@ -100,7 +102,7 @@ def _single_services(facts: Facts, group: Group, kept_paths: Collection[str]) ->
     return singles
 
 
-def _find_shares(facts: Facts, group: Group) -> dict[str, str]:
+def _find_shares(facts: PlacementFacts, group: ServiceGroup) -> dict[str, str]:
     """Returns the network file systems that the group's paths are on, by path."""
     # Other hosts may have unrelated data at a path, so a group that is pinned asks only its own host.
     pin = facts.pin_of(group)
@@ -115,7 +117,7 @@ def _find_shares(facts: Facts, group: Group) -> dict[str, str]:
     return shares
 
 
-def _share_at(facts: Facts, path: str, hosts: Sequence[Host]) -> str:
+def _share_at(facts: PlacementFacts, path: str, hosts: Sequence[PlacementHost]) -> str:
     """Returns the network file system that most of the hosts have at the path, or an empty text."""
     mounting = [host for host in hosts if host.can_record_paths and host.details(path).share]
     deployed_use = facts.deployed_path_use(path)
@@ -131,7 +133,7 @@ def _share_at(facts: Facts, path: str, hosts: Sequence[Host]) -> str:
     return counts.most_common(1)[0][0]
 
 
-def _has_come_apart(facts: Facts, group: Group, parts: Sequence[Group]) -> bool:
+def _has_come_apart(facts: PlacementFacts, group: ServiceGroup, parts: Sequence[ServiceGroup]) -> bool:
     """Returns whether a move or a failover has taken one part of the group to another host."""
     if any(host.details(path).is_outdated for host in facts.hosts for path in group.paths):
         return True
@@ -141,7 +143,7 @@ def _has_come_apart(facts: Facts, group: Group, parts: Sequence[Group]) -> bool:
     return len(places) > 1
 
 
-def _present_places(facts: Facts, group: Group) -> set[str]:
+def _present_places(facts: PlacementFacts, group: ServiceGroup) -> set[str]:
     """Returns the constraints of the hosts to which records, used volumes or a pin hold the group."""
     node_ids: set[str] = set()
     for hosts in facts.hosts_with_records(group).values():

@@ -17,8 +17,14 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, VolumeCopy, hostnames, written_paths
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.deploy.storage.placement.facts import (
+    PlacementFacts,
+    PlacementHost,
+    VolumeOnNode,
+    hostnames,
+    written_paths,
+)
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
 from pyswarm.cli.deploy.storage.placement.pins import needs_host
 from pyswarm.cli.deploy.storage.placement.port_hosts import port_hosts
@@ -30,12 +36,16 @@ from pyswarm.common.volumes.names import on_host
 class HostChoice(NamedTuple):
     """A group's host, and a notice for each written path that has data on other hosts too."""
 
-    host: Host
+    host: PlacementHost
     notices: list[str]
 
 
 def choose_host(
-    facts: Facts, group: Group, candidates: Sequence[Host], required: Host | None, volume_counts: Counter[str]
+    facts: PlacementFacts,
+    group: ServiceGroup,
+    candidates: Sequence[PlacementHost],
+    required: PlacementHost | None,
+    volume_counts: Counter[str],
 ) -> HostChoice:
     """Returns the group's host. ``volume_counts`` are by the ID of a node. Raises CliError."""
     if not candidates:
@@ -73,7 +83,7 @@ def choose_host(
     return HostChoice(chosen, _notices_of_other_data(group, ambiguous_paths, hosts, chosen))
 
 
-def _has_outdated_copy(facts: Facts, host: Host, path: str) -> bool:
+def _has_outdated_copy(facts: PlacementFacts, host: PlacementHost, path: str) -> bool:
     """Returns whether the host's data at the path is from before a move or a failover.
 
     A parent directory without a record is not outdated itself, even if it contains an outdated copy.
@@ -83,7 +93,9 @@ def _has_outdated_copy(facts: Facts, host: Host, path: str) -> bool:
     return path in facts.paths_to_record() or any(other.details(path).record for other in facts.hosts)
 
 
-def _refuse_parent_on_several_hosts(facts: Facts, group: Group, candidates: Sequence[Host]) -> None:
+def _refuse_parent_on_several_hosts(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> None:
     """Raises CliError if nothing says which host has the content of a parent directory whose path has moved.
 
     A move creates the directories above a path on its new host, so both hosts seem to have the parent.
@@ -101,7 +113,9 @@ def _refuse_parent_on_several_hosts(facts: Facts, group: Group, candidates: Sequ
             )
 
 
-def _without_outdated_copies(facts: Facts, group: Group, candidates: Sequence[Host]) -> list[Host]:
+def _without_outdated_copies(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> list[PlacementHost]:
     """Returns the candidates that have no outdated copy of the group's paths. Raises CliError if all have one."""
     hosts = list(candidates)
     for path in group.paths:
@@ -117,7 +131,7 @@ def _without_outdated_copies(facts: Facts, group: Group, candidates: Sequence[Ho
     return hosts
 
 
-def _with_records_as_data(facts: Facts, group: Group, host: Host) -> Host:
+def _with_records_as_data(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> PlacementHost:
     """Returns the host with its recorded paths counted as data, even if it is down or its disk is not mounted."""
     states = dict(host.path_states)
     for path in group.paths:
@@ -127,7 +141,7 @@ def _with_records_as_data(facts: Facts, group: Group, host: Host) -> Host:
     return host._replace(path_states=states)
 
 
-def _with_volumes(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
+def _with_volumes(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
     """Returns the hosts that have all of the group's existing volumes. Raises CliError if no host has them."""
     for volume, copies in facts.existing_volumes(group).items():
         best_copies = _most_trusted(copies)
@@ -144,14 +158,16 @@ def _with_volumes(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
     return hosts
 
 
-def _most_trusted(copies: Sequence[VolumeCopy]) -> Sequence[VolumeCopy]:
+def _most_trusted(copies: Sequence[VolumeOnNode]) -> Sequence[VolumeOnNode]:
     """Returns the copies that services use, or else those that the managers have recorded, or else all."""
     used = [copy for copy in copies if copy.users]
     recorded = [copy for copy in copies if copy.is_recorded]
     return used or recorded or copies
 
 
-def _refuse_volume_on_several_hosts(facts: Facts, group: Group, hosts: Sequence[Host]) -> None:
+def _refuse_volume_on_several_hosts(
+    facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
+) -> None:
     """Raises CliError if several hosts have the group's volumes, as only the user knows which has the data."""
     existing = list(facts.existing_volumes(group))
     if not existing or len(hosts) == 1:
@@ -172,7 +188,7 @@ def _refuse_volume_on_several_hosts(facts: Facts, group: Group, hosts: Sequence[
         )
 
 
-def _refuse_silent_hosts(group: Group, paths: Sequence[str], hosts: Sequence[Host]) -> None:
+def _refuse_silent_hosts(group: ServiceGroup, paths: Sequence[str], hosts: Sequence[PlacementHost]) -> None:
     """Raises CliError if a host that does not answer may have data at one of these paths."""
     silent = [host for host in hosts if host.error]
     if not silent or len(hosts) == 1:
@@ -186,8 +202,13 @@ def _refuse_silent_hosts(group: Group, paths: Sequence[str], hosts: Sequence[Hos
 
 
 def _with_files(
-    group: Group, path: str, hosts: Sequence[Host], candidates: Sequence[Host], *, is_settled: bool
-) -> list[Host]:
+    group: ServiceGroup,
+    path: str,
+    hosts: Sequence[PlacementHost],
+    candidates: Sequence[PlacementHost],
+    *,
+    is_settled: bool,
+) -> list[PlacementHost]:
     """Returns the hosts that have data at the path. Raises CliError if only other candidates have it."""
     having = [host for host in hosts if host.has_data(path)]
     if not having and is_settled:
@@ -201,14 +222,16 @@ def _with_files(
     return having
 
 
-def _port_host_among(facts: Facts, group: Group, hosts: Sequence[Host]) -> list[Host]:
+def _port_host_among(
+    facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
+) -> list[PlacementHost]:
     """Returns those of the hosts on which clients expect the ports of one of the group's services."""
     by_service = port_hosts(facts)
     node_ids = {by_service[name] for name in facts.wanted_names(group) if name in by_service}
     return [host for host in hosts if host.id in node_ids]
 
 
-def _available(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
+def _available(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
     """Returns the hosts that take tasks. If none does, refuses a new group and returns all hosts otherwise."""
     available = [host for host in hosts if not host.why_unavailable]
     if not available and facts.is_new(group):
@@ -221,12 +244,17 @@ def _available(facts: Facts, group: Group, hosts: list[Host]) -> list[Host]:
 
 
 def _best_for_new_data(
-    facts: Facts, group: Group, hosts: Sequence[Host], volume_counts: Counter[str], *, writes_paths: bool
-) -> Host:
+    facts: PlacementFacts,
+    group: ServiceGroup,
+    hosts: Sequence[PlacementHost],
+    volume_counts: Counter[str],
+    *,
+    writes_paths: bool,
+) -> PlacementHost:
     """Returns the host that suits a group best whose paths have no data on any host."""
     full_node_ids = facts.full_node_ids.get(group.services, frozenset())
 
-    def drawbacks(host: Host) -> tuple[bool, bool, bool, int]:
+    def drawbacks(host: PlacementHost) -> tuple[bool, bool, bool, int]:
         return (
             not host.can_fill_volumes,
             host.id in full_node_ids,
@@ -237,7 +265,9 @@ def _best_for_new_data(
     return min(hosts, key=drawbacks)
 
 
-def _notices_of_other_data(group: Group, paths: Sequence[str], hosts: Sequence[Host], chosen: Host) -> list[str]:
+def _notices_of_other_data(
+    group: ServiceGroup, paths: Sequence[str], hosts: Sequence[PlacementHost], chosen: PlacementHost
+) -> list[str]:
     """Returns a notice for each of the paths if several hosts have data there, which says whose data is used."""
     if len(hosts) == 1:
         return []

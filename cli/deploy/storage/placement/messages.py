@@ -1,7 +1,7 @@
 """The phrases that several rules of placement use in their refusals and notices. Pure."""
 
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
-from pyswarm.cli.deploy.storage.placement.facts import Host
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.deploy.storage.placement.facts import PlacementHost
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.volumes.names import on_host
@@ -9,12 +9,12 @@ from pyswarm.common.volumes.names import on_host
 CHOOSE_A_HOST = "choose a host with a constraint under deploy.placement, such as node.hostname==NAME"
 
 
-def refusal(group: Group, text: str) -> CliError:
+def refusal(group: ServiceGroup, text: str) -> CliError:
     """Returns the error that refuses a group: the keys of its services, and then the text."""
     return CliError(f"{', '.join(group.services)}: {text}")
 
 
-def move_advice(path: str, source: Host, target: Host) -> str:
+def move_advice(path: str, source: PlacementHost, target: PlacementHost) -> str:
     """Returns the advice to move the record that contains a path to another host."""
     ref = on_host(source.name, source.details(path).record or path)
     return f"move it with {quoted_command('pyswarm volume move', ref, target.name)}"

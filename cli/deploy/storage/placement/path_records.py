@@ -6,8 +6,8 @@ covers the paths below it, except those to which a symbolic link leads out of th
 
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.messages import left_out_notice
 from pyswarm.common.docker.path_labels import CACHE, INCLUDE, path_label
 from pyswarm.common.docker.recorded_paths import PathUse
@@ -16,7 +16,7 @@ from pyswarm.common.docker.recorded_paths import PathUse
 class PathRecords:
     """The records that the paths of ``group`` have on ``host`` after this ``up``."""
 
-    def __init__(self, facts: Facts, group: Group, host: Host) -> None:
+    def __init__(self, facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> None:
         self.group = group
         self.host = host
         self._mounts = [
@@ -136,7 +136,7 @@ class PathRecords:
         return True
 
 
-def _may_add_records(facts: Facts, group: Group, host: Host) -> bool:
+def _may_add_records(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> bool:
     """Returns whether this ``up`` may give the group's paths new records on the host."""
     if not host.can_record_paths:
         return False

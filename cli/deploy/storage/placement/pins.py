@@ -6,11 +6,11 @@ service can neither move nor fail over.
 
 from collections.abc import Sequence
 
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, written_paths
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost, written_paths
 
 
-def needs_pin(facts: Facts, group: Group) -> bool:
+def needs_pin(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the managers could start one of the group's tasks away from data that the group writes.
 
     All paths of ``group`` count as paths without a record.
@@ -22,12 +22,12 @@ def needs_pin(facts: Facts, group: Group) -> bool:
     return group.is_shared and (group.has_tmpfs or _has_volume_that_stays_unrecorded(facts, group))
 
 
-def needs_host(facts: Facts, group: Group) -> bool:
+def needs_host(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the group cannot be deployed unless one host suits all of its services and data."""
     return group.is_shared or needs_pin(facts, group) or bool(facts.directories_to_seed(group))
 
 
-def is_left_to_managers(facts: Facts, group: Group) -> bool:
+def is_left_to_managers(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the managers choose the group's host, so that the client need not."""
     if not facts.managers_keep_groups:
         return False
@@ -41,12 +41,12 @@ def is_left_to_managers(facts: Facts, group: Group) -> bool:
     return not node_ids <= {host.id for host in facts.hosts}
 
 
-def is_only_on_some_hosts(path: str, hosts: Sequence[Host]) -> bool:
+def is_only_on_some_hosts(path: str, hosts: Sequence[PlacementHost]) -> bool:
     """Returns whether one of the hosts has data at the path, and another one is known to have none."""
     return any(host.has_data(path) for host in hosts) and any(host.lacks_data(path) for host in hosts)
 
 
-def _joins_volume_of_others(facts: Facts, group: Group) -> bool:
+def _joins_volume_of_others(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the group has come to a volume of other services. Release 0.3 leads no new task there."""
     users: set[str] = set()
     for copies in facts.existing_volumes(group).values():
@@ -58,7 +58,7 @@ def _joins_volume_of_others(facts: Facts, group: Group) -> bool:
     return own_names.isdisjoint(users) or bool(facts.pin_of(group))
 
 
-def _has_volume_that_stays_unrecorded(facts: Facts, group: Group) -> bool:
+def _has_volume_that_stays_unrecorded(facts: PlacementFacts, group: ServiceGroup) -> bool:
     """Returns whether the group has a volume that the managers do not know, and will not record by themselves."""
     unrecorded = facts.unrecorded_volumes(group)
     # The releases that record paths also record a volume, if only one host has a volume of that name.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
-from pyswarm.cli.composefile.cluster.mounts.storage import Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.deploy.storage.placement import shadowing
 from pyswarm.cli.deploy.storage.placement.apply import with_placement
@@ -31,7 +31,7 @@ class Placed(NamedTuple):
 def place_data(
     client: Client,
     stack: Stack,
-    storage: Storage,
+    storage: ProjectStorage,
     deployed: Mapping[str, Service],
     skipped: Collection[str] = (),
     server_id: str = "",

@@ -5,10 +5,10 @@ the host of the task. A label names that node, the port host, and the managers k
 (``manager/tasks/scheduler/port_hosts.py``).
 """
 
-from pyswarm.cli.deploy.storage.placement.facts import Facts
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts
 
 
-def port_hosts(facts: Facts) -> dict[str, str]:
+def port_hosts(facts: PlacementFacts) -> dict[str, str]:
     """Returns the ID of each service's port host, by the service's name. Most services have none."""
     project_node_id = _port_host_of_project(facts)
     node_ids = {}
@@ -25,7 +25,7 @@ def port_hosts(facts: Facts) -> dict[str, str]:
     return node_ids
 
 
-def old_manager_notices(facts: Facts, node_ids: dict[str, str]) -> list[str]:
+def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list[str]:
     """Returns a notice for each service with a port host, while a manager may lead that ignores the label."""
     old_managers = sorted(member.name for member in facts.members.values() if member.is_old_manager)
     if not old_managers:
@@ -40,7 +40,7 @@ def old_manager_notices(facts: Facts, node_ids: dict[str, str]) -> list[str]:
     return notices
 
 
-def _port_host_of_project(facts: Facts) -> str:
+def _port_host_of_project(facts: PlacementFacts) -> str:
     """Returns the port host of the project's other services, or else its former server if that is in the swarm."""
     candidates = [facts.deployed[name].port_host_id for name in sorted(facts.deployed)] + [facts.server_id]
     return next((node_id for node_id in candidates if node_id in facts.members), "")

@@ -6,8 +6,8 @@ A group must use the server from which its project is moving in, or else the hos
 from collections.abc import Collection, Sequence
 
 from pyswarm.cli.composefile.cluster.mounts.paths import is_within
-from pyswarm.cli.composefile.cluster.mounts.storage import Group
-from pyswarm.cli.deploy.storage.placement.facts import Facts, Host, hostnames, written_paths
+from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
+from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost, hostnames, written_paths
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.volumes.names import is_path, on_host
@@ -15,7 +15,9 @@ from pyswarm.common.volumes.names import is_path, on_host
 _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that data"
 
 
-def required_host(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+def required_host(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> PlacementHost | None:
     """Returns the host that the group must use, or None if the group has no such host.
 
     ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach.
@@ -26,7 +28,7 @@ def required_host(facts: Facts, group: Group, candidates: Sequence[Host]) -> Hos
     return host
 
 
-def _refuse_records_of_removed_hosts(facts: Facts, group: Group) -> None:
+def _refuse_records_of_removed_hosts(facts: PlacementFacts, group: ServiceGroup) -> None:
     """Raises CliError if one of the group's paths is recorded on a node that was removed from the swarm."""
     node_ids = {host.id for host in facts.hosts}
     names = set(facts.wanted_names(group))
@@ -46,7 +48,9 @@ def _refuse_records_of_removed_hosts(facts: Facts, group: Group) -> None:
                 )
 
 
-def _server_of_move_in(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+def _server_of_move_in(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> PlacementHost | None:
     """Returns the server from which the project is moving in, if the group has data there. Raises CliError."""
     server = next((host for host in facts.hosts if host.id == facts.storage.home), None)
     has_volumes = bool(facts.existing_volumes(group))
@@ -68,7 +72,9 @@ def _server_of_move_in(facts: Facts, group: Group, candidates: Sequence[Host]) -
     return server
 
 
-def _other_hosts_with_record(facts: Facts, group: Group, path: str, server: Host) -> list[Host]:
+def _other_hosts_with_record(
+    facts: PlacementFacts, group: ServiceGroup, path: str, server: PlacementHost
+) -> list[PlacementHost]:
     """Returns the hosts other than ``server`` that have the current data of the path, according to the swarm."""
     others = [host for host in facts.hosts if host.id != server.id]
     if server.details(path).is_outdated:
@@ -78,7 +84,9 @@ def _other_hosts_with_record(facts: Facts, group: Group, path: str, server: Host
     return [host for host in others if facts.is_recorded_for(group, path, host)]
 
 
-def _host_with_records(facts: Facts, group: Group, candidates: Sequence[Host]) -> Host | None:
+def _host_with_records(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> PlacementHost | None:
     """Returns the host on which the group's paths are recorded, or None if they have no records.
 
     If constraints rule that host out, the result is the host to which the user has copied the data. Raises
@@ -105,8 +113,12 @@ def _host_with_records(facts: Facts, group: Group, candidates: Sequence[Host]) -
 
 
 def _host_with_users_copy(
-    facts: Facts, group: Group, paths: Sequence[str], recorded_on: Host, candidates: Sequence[Host]
-) -> Host:
+    facts: PlacementFacts,
+    group: ServiceGroup,
+    paths: Sequence[str],
+    recorded_on: PlacementHost,
+    candidates: Sequence[PlacementHost],
+) -> PlacementHost:
     """Returns the candidate to which the user has copied the recorded paths. Raises CliError if in doubt."""
     copied_to = []
     # The records follow the copy, so all services that use them must be updated in this ``up``.
@@ -126,7 +138,7 @@ def _host_with_users_copy(
     return with_data[0] if with_data else copied_to[0]
 
 
-def _has_users_copy(host: Host, recorded_on: Host, paths: Collection[str]) -> bool:
+def _has_users_copy(host: PlacementHost, recorded_on: PlacementHost, paths: Collection[str]) -> bool:
     """Returns whether the host has data that the swarm does not know, wherever ``recorded_on`` may have data."""
     if not host.can_record_paths:
         return False
@@ -138,7 +150,9 @@ def _has_users_copy(host: Host, recorded_on: Host, paths: Collection[str]) -> bo
     return True
 
 
-def _refuse_leaving_pinned_host(facts: Facts, group: Group, candidates: Sequence[Host]) -> None:
+def _refuse_leaving_pinned_host(
+    facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
+) -> None:
     """Raises CliError if a pinned group would start on another host, without what it has written to its paths."""
     pin = facts.pin_of(group)
     if not pin or not written_paths(group):

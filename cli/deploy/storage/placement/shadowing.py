@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.composefile.cluster.mounts.directories import is_directory
 from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
-from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory, Storage
+from pyswarm.cli.composefile.cluster.mounts.storage import INNER_LABEL, SOURCE_LABEL, Directory, ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.convert.stack import Stack
 from pyswarm.cli.shared.errors import CliError
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ContainerSpec
 
 
-def require_sent_files(stack: Stack, storage: Storage, deployed: Mapping[str, Service]) -> None:
+def require_sent_files(stack: Stack, storage: ProjectStorage, deployed: Mapping[str, Service]) -> None:
     """A clone may lack files that another one has sent, such as keys. They must not become empty directories."""
     wanted = {secret.spec["Name"] for secret in stack.secrets}
     for service, target, portable in storage.absent:
@@ -37,7 +37,7 @@ def require_sent_files(stack: Stack, storage: Storage, deployed: Mapping[str, Se
 
 
 def require_same_volumes(
-    stack: Stack, storage: Storage, seeds: list[Directory], deployed: Mapping[str, Service]
+    stack: Stack, storage: ProjectStorage, seeds: list[Directory], deployed: Mapping[str, Service]
 ) -> None:
     """On one host, data follows a directory that is renamed or spelled differently. A volume does not."""
     new = {directory.volume: directory.portable for directory in seeds}
@@ -75,7 +75,9 @@ def require_unmounted(seeds: list[Directory], deployed: Mapping[str, Service]) -
                     )
 
 
-def check_earlier(project: str, storage: Storage, volumes: list[Volume], seeds: list[Directory]) -> Iterator[str]:
+def check_earlier(
+    project: str, storage: ProjectStorage, volumes: list[Volume], seeds: list[Directory]
+) -> Iterator[str]:
     """Compares the mounts with the volumes of earlier versions of the file. Raises CliError where a directory
     would hide their data, and yields a notice where the file asks for the client's files instead."""
     for volume in volumes:

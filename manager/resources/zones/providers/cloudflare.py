@@ -10,7 +10,7 @@ from typing import Any
 
 import requests
 
-from pyswarm.manager.resources.zones.protocol import TTL_S, Change, Failure, RecordSet, Request
+from pyswarm.manager.resources.zones.protocol import TTL_S, Failure, RecordChange, RecordSet, ZoneRequest
 from pyswarm.manager.resources.zones.providers.interface import (
     NO_SUCH_ZONE,
     REQUEST_TIMEOUT_S,
@@ -29,13 +29,13 @@ _AUTO_TTL, _AUTO_TTL_S = 1, 300
 _STATUSES_OF_ZONE_ERRORS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS)
 
 
-def connect(request: Request) -> Provider:
+def connect(request: ZoneRequest) -> Provider:
     """Returns the zone at Cloudflare."""
     return _Cloudflare(request)
 
 
 class _Cloudflare:
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: ZoneRequest) -> None:
         self._zone = request.zone
         self._url = request.server or _API_URL
         self._session = requests.Session()
@@ -62,10 +62,10 @@ class _Cloudflare:
             records.append(RecordSet(name, record_type, tuple(sorted(objects)), ttl_s, is_proxied))
         return ZoneContent(tuple(records), tuple(zone.get("name_servers") or ()))
 
-    def write(self, changes: Sequence[Change]) -> list[Failure]:
+    def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
         return write_each(self._change, changes)
 
-    def _change(self, change: Change) -> None:
+    def _change(self, change: RecordChange) -> None:
         objects = self._objects.get((change.name, change.type), {})
         removed = [objects[value] for value in change.before if value not in change.after]
         added = [text_of_value(change.type, value) for value in change.after if value not in change.before]

@@ -13,7 +13,7 @@ from typing import Any
 from hcloud import APIException, Client
 from hcloud.zones import ZoneRecord
 
-from pyswarm.manager.resources.zones.protocol import TTL_S, Change, Failure, RecordSet, Request
+from pyswarm.manager.resources.zones.protocol import TTL_S, Failure, RecordChange, RecordSet, ZoneRequest
 from pyswarm.manager.resources.zones.providers.interface import (
     NO_SUCH_ZONE,
     REQUEST_TIMEOUT_S,
@@ -34,13 +34,13 @@ ACTION_TIMEOUT_S = 40.0
 _CODES_OF_ZONE_ERRORS = ("unauthorized", "token_readonly", "rate_limit_exceeded")
 
 
-def connect(request: Request) -> Provider:
+def connect(request: ZoneRequest) -> Provider:
     """Returns the zone at Hetzner."""
     return _Hetzner(request)
 
 
 class _Hetzner:
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: ZoneRequest) -> None:
         endpoint: dict[str, Any] = {"api_endpoint": request.server} if request.server else {}
         self._client = Client(request.credentials.secret, timeout=REQUEST_TIMEOUT_S, **endpoint)
         self._name = request.zone
@@ -60,7 +60,7 @@ class _Hetzner:
             records.append(RecordSet(name, rrset.type, values, rrset.ttl or self._zone.ttl))
         return ZoneContent(tuple(records), apex_nameservers(self._name, records))
 
-    def write(self, changes: Sequence[Change]) -> list[Failure]:
+    def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
         failures = self._run(self._start_values, [change for change in changes if change.before != change.after])
         # A TTL takes an action of its own, which must not meet the other action on the same record set.
         failed = {(failure.name, failure.type) for failure in failures}
@@ -71,7 +71,7 @@ class _Hetzner:
                 with_other_ttl.append(change)
         return failures + self._run(self._start_ttl, with_other_ttl)
 
-    def _start_values(self, change: Change) -> Any:
+    def _start_values(self, change: RecordChange) -> Any:
         rrset = self._rrsets.get((change.name, change.type))
         present = self._records_by_value(rrset) if rrset is not None else {}
         records = [present.get(value) or ZoneRecord(text_of_value(change.type, value)) for value in change.after]
@@ -82,14 +82,14 @@ class _Hetzner:
             return self._zone.delete_rrset(rrset).action
         return self._zone.set_rrset_records(rrset, records)
 
-    def _start_ttl(self, change: Change) -> Any:
+    def _start_ttl(self, change: RecordChange) -> Any:
         return self._zone.change_rrset_ttl(self._rrsets[change.name, change.type], TTL_S)
 
-    def _run(self, start: Callable[[Change], Any], changes: Sequence[Change]) -> list[Failure]:
+    def _run(self, start: Callable[[RecordChange], Any], changes: Sequence[RecordChange]) -> list[Failure]:
         """Starts an action for each change, waits for all actions, and returns the failures."""
-        actions: dict[Change, Any] = {}
+        actions: dict[RecordChange, Any] = {}
 
-        def start_one(change: Change) -> None:
+        def start_one(change: RecordChange) -> None:
             with _zone_errors():
                 actions[change] = start(change)
 

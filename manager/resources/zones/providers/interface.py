@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
-from pyswarm.manager.resources.zones.protocol import Change, Failure, RecordSet
+from pyswarm.manager.resources.zones.protocol import Failure, RecordChange, RecordSet
 
 #: The limit for one request to a provider.
 REQUEST_TIMEOUT_S = 10
@@ -34,16 +34,16 @@ class Provider(Protocol):
     def read(self) -> ZoneContent:
         """Returns the records of all types. Raises an exception unless the whole zone was read."""
 
-    def write(self, changes: Sequence[Change]) -> list[Failure]:
+    def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
         """Begins the changes in their order, waits until they are made, and returns those that have failed. A
         changed record set gets the TTL ``TTL_S``, and keeps its other settings. Raises ZoneError."""
 
 
-def write_each(write_one: Callable[[Change], None], changes: Sequence[Change]) -> list[Failure]:
+def write_each(write_one: Callable[[RecordChange], None], changes: Sequence[RecordChange]) -> list[Failure]:
     """Calls ``write_one`` for the changes, a few at a time, and returns the failures. A ZoneError is raised
     instead, and the changes that have not begun are left out."""
 
-    def attempt(change: Change) -> Failure | None:
+    def attempt(change: RecordChange) -> Failure | None:
         try:
             write_one(change)
         except ZoneError:

@@ -14,7 +14,7 @@ import dns.tsig
 import dns.update
 import dns.zone
 
-from pyswarm.manager.resources.zones.protocol import TTL_S, Change, Failure, RecordSet, Request
+from pyswarm.manager.resources.zones.protocol import TTL_S, Failure, RecordChange, RecordSet, ZoneRequest
 from pyswarm.manager.resources.zones.providers.interface import (
     REQUEST_TIMEOUT_S,
     Provider,
@@ -30,13 +30,13 @@ from pyswarm.manager.resources.zones.providers.interface import (
 _DNSSEC_TYPES = ("RRSIG", "NSEC", "NSEC3")
 
 
-def connect(request: Request) -> Provider:
+def connect(request: ZoneRequest) -> Provider:
     """Returns the zone at its primary server."""
     return _PrimaryServer(request)
 
 
 class _PrimaryServer:
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: ZoneRequest) -> None:
         credentials = request.credentials
         self._zone = request.zone
         self._addr = _address_of(request.server)
@@ -66,10 +66,10 @@ class _PrimaryServer:
             records.append(RecordSet(name, record_type, tuple(sorted(texts)), rdataset.ttl))
         return ZoneContent(tuple(records), apex_nameservers(self._zone, records))
 
-    def write(self, changes: Sequence[Change]) -> list[Failure]:
+    def write(self, changes: Sequence[RecordChange]) -> list[Failure]:
         return write_each(self._update, changes)
 
-    def _update(self, change: Change) -> None:
+    def _update(self, change: RecordChange) -> None:
         update = dns.update.UpdateMessage(self._zone, keyring=self._key)
         name = dns.name.from_text(change.name)
         present = self._texts.get((change.name, change.type), {})

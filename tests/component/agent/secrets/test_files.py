@@ -15,7 +15,7 @@ from support.worker_bench import NODE, S, bench, wanted
 from pyswarm.agent.agent import DATABASE
 from pyswarm.agent.engine import FileMount
 from pyswarm.agent.secrets.files import TaskFiles
-from pyswarm.agent.tasks.worker import Removal
+from pyswarm.agent.tasks.worker import RemovedObject
 from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.types import Config, ConfigSpec, FileTarget, NodeDescription
 from pyswarm.common.types.container import Driver
@@ -58,7 +58,7 @@ async def test_a_stopped_container_has_placeholders_until_it_is_removed(tmp_path
         assert b.folders.placeholders == expected
     async with bench(tmp_path, engine, assigned=[ended]) as b:
         await until(lambda: b.folders.placeholders == expected, "the placeholders after a reboot")
-        await b.worker.incremental([Removal("task", task.id)])
+        await b.worker.incremental([RemovedObject("task", task.id)])
         await until(lambda: not b.folders.names(), "the placeholders to go with the container")
 
 
@@ -97,7 +97,7 @@ async def test_a_withdrawn_secret_is_not_available_to_later_tasks(tmp_path: Path
     first, second = (a_task(NODE, slot=slot, **using((secret, FileTarget(name="tok")))) for slot in (1, 2))
     async with bench(tmp_path, assigned=[secret, first]) as b:
         await b.reaches(first, S.RUNNING)
-        await b.worker.incremental([Removal("secret", secret.id)])
+        await b.worker.incremental([RemovedObject("secret", secret.id)])
         assert first.id in b.folders.found, "what runs keeps its files"
         await b.worker.incremental([second])
         await b.reaches(second, S.REJECTED)

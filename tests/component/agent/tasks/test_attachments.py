@@ -9,7 +9,7 @@ from support.worker_bench import NODE, S, WorkerBench, bench
 
 from pyswarm.agent.engine import ContainerInfo, EngineError, EngineEvent
 from pyswarm.agent.tasks.attachments import RETRY_S, UNUSED_S
-from pyswarm.agent.tasks.worker import Removal, UnremovedObjects
+from pyswarm.agent.tasks.worker import RemovedObject, UnremovedObjects
 from pyswarm.common.types import Network, NetworkAttachmentSpec, Task, TaskSpec
 from pyswarm.overlay.api import RESOLVER_ADDR
 
@@ -46,7 +46,7 @@ async def test_a_place_on_a_network_exists_before_its_container_and_until_it_dis
         del b.engine.places[NET.spec.name, ADDR]
         b.worker.engine_event(EngineEvent("", "disconnect", id_))
         await b.reaches(place, S.COMPLETE)
-        await b.worker.incremental([Removal("task", place.id), Removal("network", NET.id)])
+        await b.worker.incremental([RemovedObject("task", place.id), RemovedObject("network", NET.id)])
         await until(lambda: NET.id not in b.engine.networks, "the network to go")
         assert "mine" in b.engine.found, "it is the user's"
 
@@ -132,7 +132,7 @@ async def test_a_container_is_disconnected_when_its_place_is_removed_or_its_node
         await b.worker.attached(place.id)
         make(b)
         await b.reaches(place, S.RUNNING, passing=False)
-        await b.worker.incremental([Removal("task", place.id), Removal("network", NET.id)])
+        await b.worker.incremental([RemovedObject("task", place.id), RemovedObject("network", NET.id)])
         await b.reaches(place, None)
         assert not b.engine.places
         assert "mine" in b.engine.found

@@ -7,14 +7,14 @@ from support.agents import a_network, a_task
 from support.worker_bench import NODE, S, WorkerBench, bench
 
 from pyswarm.agent.engine import EngineEvent
-from pyswarm.agent.tasks.reports import Report
+from pyswarm.agent.tasks.reports import TaskReport
 from pyswarm.common.types import NetworkAttachmentSpec, Task, TaskSpec
 
 NET = a_network()
 PLANNED, RANDOM, OTHER = "02:42:0a:4d:01:05", "6e:1f:00:12:34:56", "6e:1f:00:12:34:57"
 
 
-def told(b: WorkerBench, task: Task) -> Report | None:
+def told(b: WorkerBench, task: Task) -> TaskReport | None:
     """Takes the report of a task that waits to be sent."""
     batch = b.reports.batch()
     b.reports.acknowledged(batch)
@@ -64,7 +64,7 @@ async def test_a_new_mac_address_of_a_users_container_is_reported_at_each_start(
         b.engine.add("mine", "", "")
         b.engine.places[NET.spec.name, "10.77.1.5"] = "mine"
 
-        async def starts_with(mac: str) -> Report | None:
+        async def starts_with(mac: str) -> TaskReport | None:
             b.engine.macs = {NET.spec.name: mac}
             await b.engine.start("mine")
             b.worker.engine_event(EngineEvent("", "start", b.engine.found["mine"].id))

@@ -9,7 +9,7 @@ from support.fake_engine import BlockedEngine, FakeEngine, FlakyEngine
 from support.worker_bench import NODE, S, bench, wanted
 
 from pyswarm.agent.engine import EngineError
-from pyswarm.agent.tasks.worker import Removal
+from pyswarm.agent.tasks.worker import RemovedObject
 from pyswarm.common.types import HostRoute, Network, PortConfig
 from pyswarm.overlay.api import OverlayError
 
@@ -68,7 +68,7 @@ async def test_shutdown_stops_but_keeps_the_container_for_history(tmp_path: Path
         await b.worker.incremental([wanted(task, S.SHUTDOWN)])
         await b.reaches(task, S.SHUTDOWN)
         assert task.container_name in b.engine.found
-        await b.worker.incremental([Removal("task", task.id)])
+        await b.worker.incremental([RemovedObject("task", task.id)])
         await b.reaches(task, None)
         assert not b.engine.found
 
@@ -109,7 +109,7 @@ async def test_an_unreliable_engine_is_asked_again(tmp_path: Path) -> None:
     task = a_task(NODE)
     async with bench(tmp_path, FlakyEngine(times=2), assigned=[task]) as b:
         await b.reaches(task, S.RUNNING)
-        await b.worker.incremental([Removal("task", task.id)])
+        await b.worker.incremental([RemovedObject("task", task.id)])
         await b.reaches(task, None)
 
 
@@ -140,7 +140,7 @@ async def test_a_task_is_rejected_if_the_overlay_keeps_failing_to_join_its_netwo
     overlay.failures = [OverlayError("the bridge is not there yet")] * 2
     async with bench(tmp_path, overlay=overlay, assigned=[network, one]) as b:
         await b.reaches(one, S.RUNNING)
-        await b.worker.incremental([Removal("task", one.id), Removal("network", network.id)])
+        await b.worker.incremental([RemovedObject("task", one.id), RemovedObject("network", network.id)])
         await b.reaches(one, None)
         await until(lambda: not overlay.networks, "the network to be left")
         overlay.failures = [OverlayError("VNI 4097 belongs to another device")] * 20

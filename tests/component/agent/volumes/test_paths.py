@@ -266,7 +266,7 @@ async def test_a_path_that_hangs_holds_up_no_other_and_takes_one_thread(
 ) -> None:
     hanging, released, calls = str(host.srv / "nas"), threading.Event(), []
 
-    def probe(path: str) -> inspection.Probe:
+    def probe(path: str) -> inspection.PathProbe:
         if path == hanging:
             calls.append(path)
             released.wait()

@@ -2,21 +2,21 @@
 
 import time
 
-from pyswarm.cli.api.endpoint import Manager
-from pyswarm.cli.api.remote.race import Attempt, Outcome, Prompts, Race
+from pyswarm.cli.api.endpoint import KnownManager
+from pyswarm.cli.api.remote.race import Attempt, AttemptOutcome, Prompts, Race
 from pyswarm.cli.api.remote.ssh import SshTransport
 
-CUT_OFF, IDLE = Manager("ssh://h1"), Manager("ssh://h2")
+CUT_OFF, IDLE = KnownManager("ssh://h1"), KnownManager("ssh://h2")
 #: A login, and the start of a gateway on a small host.
 FIRST_ANSWER_S = 3.0
 
 
 class Scripted(Attempt):
-    def _examine(self) -> Outcome:
+    def _examine(self) -> AttemptOutcome:
         if self.manager == CUT_OFF:
-            return Outcome.LEADERLESS
+            return AttemptOutcome.LEADERLESS
         time.sleep(FIRST_ANSWER_S)
-        return Outcome.READY
+        return AttemptOutcome.READY
 
 
 def test_a_manager_whose_gateway_has_to_start_is_preferred_to_one_without_a_leader() -> None:

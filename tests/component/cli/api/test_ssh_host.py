@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import SshHost, destination_of
 from pyswarm.cli.provision.hosts import Hosts
 from pyswarm.cli.shared.errors import CliError
@@ -109,7 +109,7 @@ def test_the_user_that_cloud_init_asks_for_is_suggested(given: str, suggested: s
 def test_other_commands_show_what_the_host_says_too(tmp_path: Path) -> None:
     said = _OTHER_USER.format("ubuntu")
     (tmp_path / "profile").write_text(f"read -r request; echo '{said}'; echo; cat >/dev/null")
-    with closing(Host(Endpoint("ssh://root@a"))) as host, pytest.raises(CliError) as raised:
+    with closing(DaemonHost(DaemonEndpoint("ssh://root@a"))) as host, pytest.raises(CliError) as raised:
         Client(host).get("/info")
     assert str(raised.value).endswith(f"at ssh://root@a: the host says '{said}'")
 

@@ -10,8 +10,8 @@ import pytest
 from support.gateway_fakes import run
 from support.recorder import recording_daemon, said
 
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.dashboard.server import DashboardServer
 
 SPEC = {
@@ -42,7 +42,7 @@ async def test_an_action_is_its_command(tmp_path: Path, action: str, body: Any, 
     async with recording_daemon(tmp_path) as daemon:
         daemon.answers["/services/web"] = {"ID": "s" * 25, "Version": {"Index": 7}, "Spec": SPEC}
         assert (await run("pyswarm", "service", *argv, "-d", PYSWARM_HOST=daemon.host))[0] == 0
-        with DashboardServer(Host(Endpoint(daemon.host)), 0) as server:
+        with DashboardServer(DaemonHost(DaemonEndpoint(daemon.host)), 0) as server:
             await asyncio.gather(
                 asyncio.to_thread(server.handle_request), asyncio.to_thread(press, server, action, body)
             )

@@ -3,8 +3,8 @@
 import socket
 from pathlib import Path
 
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.dashboard.server import DashboardServer
 
 
@@ -13,5 +13,8 @@ def test_it_connects_before_a_page_opens_so_that_ssh_stays_logged_in(tmp_path: P
         daemon.bind(str(tmp_path / "s"))
         daemon.listen()
         daemon.settimeout(30)
-        with DashboardServer(Host(Endpoint(f"unix://{tmp_path}/s")), 0), daemon.accept()[0] as connection:
+        with (
+            DashboardServer(DaemonHost(DaemonEndpoint(f"unix://{tmp_path}/s")), 0),
+            daemon.accept()[0] as connection,
+        ):
             assert b"/events?" in connection.recv(4096)

@@ -8,8 +8,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.dashboard.server import MAX_CONNECTIONS, DashboardServer
 
 #: The daemon's socket does not exist, so a request that has passed all guards gets this.
@@ -18,7 +18,9 @@ PASSED = 502
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DashboardServer]:
-    with DashboardServer(Host(Endpoint(f"unix://{tmp_path_factory.mktemp('dashboard')}/none.sock")), 0) as server:
+    with DashboardServer(
+        DaemonHost(DaemonEndpoint(f"unix://{tmp_path_factory.mktemp('dashboard')}/none.sock")), 0
+    ) as server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield server

@@ -12,7 +12,7 @@ import pytest
 from support.env import require_binary
 from support.gateway_fakes import PATH
 
-from pyswarm.cli.shared.interruption import Changes
+from pyswarm.cli.shared.interruption import ChangeCounter
 
 UNKNOWN = "Interrupted: a change was under way, and may or may not have been made; check before repeating it"
 
@@ -59,7 +59,7 @@ async def test_an_interrupted_command_says_whether_its_change_may_have_taken_eff
 
 
 def test_an_interrupted_command_says_how_many_changes_were_made() -> None:
-    changes = Changes()
+    changes = ChangeCounter()
     assert changes.left_behind(["service", "create", "busybox"]) == "Interrupted: nothing was changed"
     for reading in ([], ["stack", "config"], ["version"], ["service", "ps", "web"], ["service", "rm", "--help"]):
         assert changes.left_behind(reading) == ""

@@ -19,7 +19,7 @@ from pyswarm.cli.specs.domains import require_protection, warn_if_not_served
 from pyswarm.common.compatibility.formats import NEWEST_FORMAT
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.types import DomainOptions, DomainTarget, NodeDescription
-from pyswarm.common.types.domain_status import Listener
+from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.queries import QueryBroker
 
@@ -91,7 +91,7 @@ def listens_on_8000(monkeypatch: pytest.MonkeyPatch) -> None:
         if kind == "volume.list":
             return msgspec.msgpack.encode([])
         assert kind == "container.listeners"
-        return msgspec.msgpack.encode([Listener(8000, is_loopback=False)])
+        return msgspec.msgpack.encode([ListeningPort(8000, is_loopback=False)])
 
     monkeypatch.setattr(QueryBroker, "_send", send)
 

@@ -16,7 +16,7 @@ from support.pki import Pki
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.security.tls import SERVER_OPTIONS
 from pyswarm.manager.access import port_room
-from pyswarm.manager.access.port_room import Connection, Peer, PortRoom, connections_to_close
+from pyswarm.manager.access.port_room import AcceptedConnection, PortRoom, RemoteEnd, connections_to_close
 
 MAX_CONNECTIONS = 32
 _TIMEOUT_S = 30
@@ -73,6 +73,8 @@ async def test_a_full_port_makes_room_for_a_node_and_keeps_an_idle_one() -> None
 
 
 def test_the_address_with_most_connections_loses_those_that_were_silent_longest() -> None:
-    node = Connection(1, Peer("192.0.2.1", 1), silent_ms=9000)
-    flood = [Connection(number, Peer("192.0.2.2", number), silent_ms=number) for number in range(2, 7)]
+    node = AcceptedConnection(1, RemoteEnd("192.0.2.1", 1), silent_ms=9000)
+    flood = [
+        AcceptedConnection(number, RemoteEnd("192.0.2.2", number), silent_ms=number) for number in range(2, 7)
+    ]
     assert connections_to_close([node, *reversed(flood)], keep=3) == flood[2:]

@@ -28,7 +28,7 @@ from pyswarm.daemon.certificates.recovery import CertificateRecovery, leads_to, 
 from pyswarm.manager.ca.authority import succession
 from pyswarm.manager.cluster.membership.joining import JoinServer
 from pyswarm.manager.consensus.state import Store, Transaction
-from pyswarm.manager.control.nodes import NodeControl
+from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.proto.v1 import control_pb2 as pb
 
 DAY = timedelta(days=1)
@@ -162,7 +162,7 @@ async def test_a_node_whose_certificate_has_expired_returns_once_an_operator_say
     identity = await swarm.away(expired=True)
     with pytest.raises(FailedPrecondition, match="run 'pyswarm node readmit h1' on a manager"):
         await swarm.returned(identity)
-    nodes = NodeControl(swarm.store, SimpleNamespace(leader=None), SystemClock())
+    nodes = NodeHandlers(swarm.store, SimpleNamespace(leader=None), SystemClock())
     await nodes.readmit(pb.ReadmitRequest(ref="h1"), CONTEXT)
     renewed = await swarm.returned(identity)
     assert renewed is not None
@@ -187,7 +187,7 @@ async def test_a_node_that_is_there_cannot_be_readmitted(swarm: Swarm) -> None:
         tx.update(replace(tx.view.nodes.find("n1"), status=NodeStatus(state=NodeState.READY)))
 
     await swarm.store.update(wake)
-    nodes = NodeControl(swarm.store, SimpleNamespace(leader=None), SystemClock())
+    nodes = NodeHandlers(swarm.store, SimpleNamespace(leader=None), SystemClock())
     with pytest.raises(FailedPrecondition, match="node h1 is in the swarm"):
         await nodes.readmit(pb.ReadmitRequest(ref="h1"), CONTEXT)
 

@@ -13,14 +13,14 @@ from support.state_objects import add, service
 from support.store import local_store
 
 from pyswarm.agent.engine import ContainerInfo
-from pyswarm.common.backups.swarm_file import Backup, decode_backup, encode_backup
+from pyswarm.common.backups.swarm_file import SwarmBackupFile, decode_backup, encode_backup
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument
 from pyswarm.common.nodes.control import InitOptions
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, VolumeInfo
 from pyswarm.common.types import Volume as KeptVolume
 from pyswarm.common.types.backup import Backup as VolumeBackup
-from pyswarm.common.types.backup import Snapshot
+from pyswarm.common.types.backup import ResticSnapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeSpec
@@ -68,7 +68,7 @@ async def manager(folders: Folders, me: Membership, order_id: str = "") -> Async
 
 
 @pytest.fixture
-async def saved(tmp_path: Path) -> tuple[Folders, Backup]:
+async def saved(tmp_path: Path) -> tuple[Folders, SwarmBackupFile]:
     """A swarm of h1, which is gone, and h2; the folder of its manager, and a backup."""
     folders = Folders(str(tmp_path / "old"), str(tmp_path / "old-run"))
     me, _, first = new_cluster(ADDR, LISTEN, NodeAvailability.ACTIVE, (), 0, 4789, H1, InitOptions())
@@ -78,7 +78,9 @@ async def saved(tmp_path: Path) -> tuple[Folders, Backup]:
         return folders, decode_backup(encode_backup(await make_backup(store, raft, CLOCK)))
 
 
-async def test_a_restored_swarm_goes_on_with_a_new_manager(saved: tuple[Folders, Backup], tmp_path: Path) -> None:
+async def test_a_restored_swarm_goes_on_with_a_new_manager(
+    saved: tuple[Folders, SwarmBackupFile], tmp_path: Path
+) -> None:
     _, backup = saved
     view, cluster = state_of(backup, CLOCK)
     me, identity, order = await restored_node(cluster, None, ADDR, LISTEN, H1)
@@ -103,7 +105,7 @@ async def test_a_restored_swarm_goes_on_with_a_new_manager(saved: tuple[Folders,
         assert {each.spec.name for each in store.view.services.values()} == {"web", "later"}
 
 
-async def test_a_swarm_is_not_restored_while_a_manager_answers(saved: tuple[Folders, Backup]) -> None:
+async def test_a_swarm_is_not_restored_while_a_manager_answers(saved: tuple[Folders, SwarmBackupFile]) -> None:
     view, _ = state_of(saved[1], CLOCK)
     assert managers_elsewhere(view, {ADDR}) == {}
     assert managers_elsewhere(view, {"192.0.2.7"}) == {f"{ADDR}:2377": "h1"}
@@ -114,7 +116,9 @@ async def test_a_swarm_is_not_restored_while_a_manager_answers(saved: tuple[Fold
     await refuse_second_swarm({addr: "h1"})
 
 
-async def test_workers_of_a_restored_swarm_get_time(saved: tuple[Folders, Backup], tmp_path: Path) -> None:
+async def test_workers_of_a_restored_swarm_get_time(
+    saved: tuple[Folders, SwarmBackupFile], tmp_path: Path
+) -> None:
     assert grace_left_s(tmp_path / "restored", 0.0) == 0.0
     _, backup = saved
     me, _, order = await restored_node(state_of(backup, CLOCK)[1], None, ADDR, LISTEN, H1)
@@ -126,7 +130,7 @@ async def test_workers_of_a_restored_swarm_get_time(saved: tuple[Folders, Backup
     assert grace_left_s(folders.manager / "restored", CLOCK.now() - 7200) == RESTORED_GRACE_S
 
 
-async def test_a_backup_is_made_from_the_folder_of_a_lost_manager(saved: tuple[Folders, Backup]) -> None:
+async def test_a_backup_is_made_from_the_folder_of_a_lost_manager(saved: tuple[Folders, SwarmBackupFile]) -> None:
     folders, backup = saved
     found, _ = state_of(backup_of_folder(folders.raft, CLOCK), CLOCK)
     view, _ = state_of(backup, CLOCK)
@@ -136,10 +140,10 @@ async def test_a_backup_is_made_from_the_folder_of_a_lost_manager(saved: tuple[F
         refuse_data(folders)
 
 
-def test_a_backup_without_a_swarm_is_refused(saved: tuple[Folders, Backup]) -> None:
+def test_a_backup_without_a_swarm_is_refused(saved: tuple[Folders, SwarmBackupFile]) -> None:
     _, backup = saved
     with pytest.raises(InvalidArgument, match="holds no swarm"):
-        state_of(Backup(backup.head, Store(CLOCK).snapshot()()), CLOCK)
+        state_of(SwarmBackupFile(backup.head, Store(CLOCK).snapshot()()), CLOCK)
 
 
 class Contents:
@@ -160,7 +164,9 @@ class Contents:
         return [VolumeInfo(name=name) for name in self._volumes]
 
 
-async def test_a_host_is_recognised_as_a_node_by_its_containers_or_data(saved: tuple[Folders, Backup]) -> None:
+async def test_a_host_is_recognised_as_a_node_by_its_containers_or_data(
+    saved: tuple[Folders, SwarmBackupFile],
+) -> None:
     _, backup = saved
     store, proposer = local_store(CLOCK)
     store.restore(backup.state, backup.head.index)
@@ -182,7 +188,7 @@ async def test_a_host_is_recognised_as_a_node_by_its_containers_or_data(saved: t
 
 @pytest.mark.parametrize("copy", ["standby", "backup"])
 async def test_a_new_host_does_not_become_the_manager_that_kept_copies_of_volumes(
-    saved: tuple[Folders, Backup], copy: str
+    saved: tuple[Folders, SwarmBackupFile], copy: str
 ) -> None:
     _, backup = saved
     store, proposer = local_store(CLOCK)
@@ -194,7 +200,7 @@ async def test_a_new_host_does_not_become_the_manager_that_kept_copies_of_volume
         await add(store, KeptVolume(id="v1", spec=VolumeSpec(name="data"), node_id="n2", replication=standby))
     else:
         on_disk = Repository(node_id=h1.id, volume_id="v1")
-        await add(store, VolumeBackup(id="b1", snapshot=Snapshot(id="0" * 64), repository=on_disk))
+        await add(store, VolumeBackup(id="b1", snapshot=ResticSnapshot(id="0" * 64), repository=on_disk))
     assert (await find_former_node(Contents({}), store.view, "h1")).node is None
 
 
@@ -223,7 +229,7 @@ def test_folders_that_were_moved_aside_are_put_back_after_a_failure_or_a_crash(t
 
 
 async def test_a_restored_managers_folder_is_not_cleaned_away(
-    saved: tuple[Folders, Backup],
+    saved: tuple[Folders, SwarmBackupFile],
 ) -> None:
     folders, _ = saved
     assert load_membership(folders) is None

@@ -28,7 +28,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.cluster.membership.formats import UPGRADE_CHECK_S, Formats
 from pyswarm.manager.consensus.raft import Member
 from pyswarm.manager.consensus.state import Store, entry
-from pyswarm.manager.control.nodes import NodeControl
+from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.proto.v1 import control_pb2 as pb
 
 TEMPLATED = Config(id="con", spec=ConfigSpec(name="conf", data=b"x", templating=Driver(name="golang")))
@@ -187,7 +187,7 @@ async def test_a_node_that_cannot_read_the_log_is_not_promoted() -> None:
     earlier = Node(id="w1", description=NodeDescription(hostname="w1", engine=engine))
     present = Node(id="w2", description=with_format(NodeDescription(hostname="w2", engine=engine), 2))
     await add(swarm.store, earlier, present)
-    nodes = NodeControl(swarm.store, swarm.raft, swarm.clock)
+    nodes = NodeHandlers(swarm.store, swarm.raft, swarm.clock)
 
     async def promote(node_id: str, role: NodeRole = NodeRole.MANAGER) -> None:
         version, spec = swarm.store.view.nodes.find(node_id).version.index, NodeSpec(role=role)

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 from support.gateway_fakes import FakeControl, Rig, run, running_gateway
 
-from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.errors import Leaderless, Unavailable
 from pyswarm.common.types import User
 
 STATE = b"s" * 3_000_000
 HEAD = Head(cluster_id="c1", release="0.1.0", made_at_s=0.0, index=1, term=1, generation=0, state_bytes=len(STATE))
-WHOLE = encode_backup(Backup(HEAD, STATE))
+WHOLE = encode_backup(SwarmBackupFile(HEAD, STATE))
 
 
 @pytest.fixture

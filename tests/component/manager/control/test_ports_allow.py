@@ -18,7 +18,7 @@ from pyswarm.manager.cluster.overlaymap.entries import restricted_ports, service
 from pyswarm.manager.monitoring.status.services import ServiceHealth, service_problem
 from pyswarm.manager.resources.allocator.endpoints import refuse_host_that_opens_ports
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
-from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import OverlayState
 
 LABEL = "pyswarm.ports.allow"
@@ -139,7 +139,7 @@ async def test_a_downgraded_host_learns_of_no_restricted_port_and_gets_no_task_w
     await put(world, {LABEL: "10.0.0.1"})
     service = world.store.view.services.find("db")
     state = OverlayState(services={service.id: service_entry(service)})
-    written, mirror = Keys().flatten(state), Mirror(Keys())
+    written, mirror = KeyLayout().flatten(state), Mirror(KeyLayout())
     mirror.load(written.items())
     assert mirror.snapshot() == state
     assert [json.loads(value)["ports"] for value in written.values()] == [[]]

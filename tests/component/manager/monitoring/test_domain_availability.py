@@ -14,7 +14,7 @@ from pyswarm.common.errors import Unavailable
 from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 from pyswarm.common.types import Domain, DomainTarget, Endpoint, Task, TaskState, timestamp
 from pyswarm.common.types.domain_certificate import CertifiedKey, DomainCertificate
-from pyswarm.common.types.domain_status import Listener
+from pyswarm.common.types.domain_status import ListeningPort
 from pyswarm.common.types.service import ReplicatedMode, RestartPolicy, ServiceMode
 from pyswarm.common.types.status import Problem
 from pyswarm.common.types.task import ContainerStatus
@@ -22,16 +22,16 @@ from pyswarm.common.types.usage import STEP_S, RequestCounts, Sample, Used
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status import domain_observer
 from pyswarm.manager.monitoring.status.domain_observer import DomainObserver
-from pyswarm.manager.monitoring.status.report import Facts, swarm_status
+from pyswarm.manager.monitoring.status.report import StatusFacts, swarm_status
 from pyswarm.manager.monitoring.status.services import examine
 from pyswarm.manager.monitoring.usage.ledger import Ledger
 from pyswarm.manager.resources.domains.availability import still_valid
 from pyswarm.manager.resources.domains.metrics import domain_metrics
 from pyswarm.manager.resources.domains.status import DomainStatuses
 
-HTTP = [Listener(80, is_loopback=False)]
+HTTP = [ListeningPort(80, is_loopback=False)]
 #: The engine's resolver listens in every container.
-NOTHING = [Listener(40123, is_loopback=True)]
+NOTHING = [ListeningPort(40123, is_loopback=True)]
 #: The requests of one step.
 NO_VISITORS = RequestCounts()
 ANSWERED = RequestCounts(total=30, connected=30)
@@ -50,7 +50,7 @@ class Site:
         self.nodes = [node("h1")]
         self.tasks: list[Task] = []
         #: By the id of the container. None stands for a node that does not answer.
-        self.listeners: dict[str, list[Listener] | None] = {}
+        self.listeners: dict[str, list[ListeningPort] | None] = {}
         self.asked: list[str] = []
         self._ledger = Ledger(self._step)
         self._store = SimpleNamespace(view=None)
@@ -62,7 +62,7 @@ class Site:
     def _step(self) -> int:
         return int(self.clock.now() // STEP_S)
 
-    def add_task(self, name: str, listeners: list[Listener], *, age_s: float = 0, start_s: float = 1) -> None:
+    def add_task(self, name: str, listeners: list[ListeningPort], *, age_s: float = 0, start_s: float = 1) -> None:
         """Adds a task that has counted as running for ``age_s``, and took ``start_s`` to get there."""
         task, since_s = running(self.service, domain_port=80), self.clock.now() - age_s
         status = replace(
@@ -71,7 +71,7 @@ class Site:
         self.tasks.append(replace(task, id=name, status=status, created_at=timestamp(since_s - start_s)))
         self.listeners[name] = listeners
 
-    async def ask(self, _node_id: str, _query: object, container_id: str, at_most_s: float) -> list[Listener]:
+    async def ask(self, _node_id: str, _query: object, container_id: str, at_most_s: float) -> list[ListeningPort]:
         assert at_most_s > 0
         self.asked.append(container_id)
         if (listeners := self.listeners[container_id]) is None:
@@ -102,7 +102,7 @@ class Site:
 
     def problems(self) -> tuple[Problem, ...]:
         view, now = self.view(), timestamp(self.clock.now())
-        facts = Facts(now, [examine(view, self.service, now)], availability=self.observer.availability)
+        facts = StatusFacts(now, [examine(view, self.service, now)], availability=self.observer.availability)
         return swarm_status(view, facts).problems
 
     def listed_states(self) -> list[str]:
@@ -192,11 +192,11 @@ async def test_a_slow_start_raises_no_alarm_for_five_minutes(site: Site) -> None
 
 @pytest.mark.parametrize(
     ("listeners", "start_s"),
-    [([Listener(8080, is_loopback=False)], 61), ([Listener(80, is_loopback=True)], 61), (NOTHING, 2)],
+    [([ListeningPort(8080, is_loopback=False)], 61), ([ListeningPort(80, is_loopback=True)], 61), (NOTHING, 2)],
     ids=["another port", "loopback", "it had opened its port"],
 )
 async def test_a_new_task_that_has_finished_its_start_gets_only_the_minute(
-    site: Site, listeners: list[Listener], start_s: float
+    site: Site, listeners: list[ListeningPort], start_s: float
 ) -> None:
     site.tasks.clear()
     site.add_task("new", listeners, start_s=start_s)

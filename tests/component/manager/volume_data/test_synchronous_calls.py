@@ -16,7 +16,15 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeState, NodeStatus, Volume, VolumeSpec
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.types.synchronous import Copy, FenceRequest, Roles, Stage, Synchronous, SyncReport, Verdict
+from pyswarm.common.types.synchronous import (
+    DrbdCopy,
+    FenceRequest,
+    FenceVerdict,
+    Roles,
+    Stage,
+    Synchronous,
+    SyncReport,
+)
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.consensus.state import Store
 from pyswarm.manager.resources.volume_records import volume_id
@@ -83,10 +91,10 @@ async def rig() -> AsyncIterator[Rig]:
 
 async def test_only_the_primary_may_go_on_and_that_is_stored_first(rig: Rig) -> None:
     for node_id in (STANDBY, OTHER):
-        assert (await rig.clients[node_id].fence(FenceRequest(uid="uid"))).verdict is Verdict.REFUSED
+        assert (await rig.clients[node_id].fence(FenceRequest(uid="uid"))).verdict is FenceVerdict.REFUSED
     assert rig.record == VOLUME.replication.synchronous
 
-    assert (await rig.clients[PRIMARY].fence(FenceRequest(uid="uid"))).verdict is Verdict.GRANTED
+    assert (await rig.clients[PRIMARY].fence(FenceRequest(uid="uid"))).verdict is FenceVerdict.GRANTED
     assert rig.record is not None
     assert (rig.record.is_current, rig.record.counter) == (False, 8)
     assert rig.record.outdated_at is not None
@@ -101,7 +109,7 @@ async def test_a_deposed_leader_refuses_nobody(rig: Rig) -> None:
 @pytest.mark.parametrize("liar", [STANDBY, OTHER])
 async def test_no_other_node_gets_a_volume_by_reporting_later_roles(rig: Rig, liar: str) -> None:
     roles = Roles(generation=99, stage=Stage.ALONE, primary_id=liar)
-    report = SyncReport(uid="uid", name="data", copy=Copy(roles=roles))
+    report = SyncReport(uid="uid", name="data", copy=DrbdCopy(roles=roles))
     await rig.clients[liar].report([report])
     assert rig.loop.reports.get(liar, "uid") == report
     await rig.loop.tick()
@@ -112,7 +120,7 @@ async def test_a_node_does_not_become_the_standby_of_another_volume_of_its_name(
     own = Volume(id=volume_id(OTHER, "data"), uid="own", node_id=OTHER, spec=VOLUME.spec, has_data=True)
     await rig.store.update(lambda tx: tx.create(own))
     roles = Roles(generation=99, stage=Stage.ALONE, primary_id=PRIMARY, standby_id=OTHER)
-    await rig.clients[OTHER].report([SyncReport(uid="own", name="data", copy=Copy(roles=roles))])
+    await rig.clients[OTHER].report([SyncReport(uid="own", name="data", copy=DrbdCopy(roles=roles))])
     await rig.loop.tick()
     assert rig.record == VOLUME.replication.synchronous
 
@@ -127,4 +135,4 @@ async def test_a_node_does_not_become_the_standby_of_another_volume_of_its_name(
 )
 async def test_a_report_that_could_not_be_stored_is_refused(rig: Rig, roles: Roles, error: str) -> None:
     with pytest.raises(InvalidArgument, match=error):
-        await rig.clients[PRIMARY].report([SyncReport(uid="uid", copy=Copy(roles=roles))])
+        await rig.clients[PRIMARY].report([SyncReport(uid="uid", copy=DrbdCopy(roles=roles))])

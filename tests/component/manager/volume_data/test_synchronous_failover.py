@@ -8,7 +8,7 @@ from support.synchronous_user import NAME, SIZED, SYNC, User, synchronous_user
 
 from pyswarm.common.types.node import Resources
 from pyswarm.common.types.sync_status import Condition
-from pyswarm.common.types.synchronous import FenceRequest, Verdict
+from pyswarm.common.types.synchronous import FenceRequest, FenceVerdict
 
 
 @pytest.fixture
@@ -28,7 +28,7 @@ def test_a_group_fails_over_at_once_and_its_former_host_becomes_the_standby(user
     assert user.volume("app_logs").node_id == second.node_id
     assert f"Node {first.name} is down" in user.problem()["Cause"]
     fence = user.world.drbd.leader.fence(first.node_id, FenceRequest(uid=user.volume().uid))
-    assert user.world.run(fence) is Verdict.REFUSED
+    assert user.world.run(fence) is FenceVerdict.REFUSED
 
     user.write(1, 2)
     user.bring_back(first)

@@ -21,7 +21,7 @@ from pyswarm.agent.host.listening import (
     read_sockets,
     reported,
 )
-from pyswarm.common.types.domain_status import Listener
+from pyswarm.common.types.domain_status import ListeningPort
 
 TCP = """\
   sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -145,7 +145,7 @@ def test_the_listeners_of_a_container_are_read_from_its_network_namespace() -> N
         assert server.stdout is not None
         assert server.stdout.readline()
         found = container_listeners(server.pid)
-    assert found == {Listener(port, is_loopback=port in (81, 83, 84)) for port in range(80, 85)}
+    assert found == {ListeningPort(port, is_loopback=port in (81, 83, 84)) for port in range(80, 85)}
     assert container_listeners(server.pid) == set()
 
 

@@ -6,13 +6,19 @@ import msgspec
 import pytest
 from support.virtual_clock import VirtualClock
 
-from pyswarm.agent.tasks.reports import BATCH_WINDOW_S, PASSING_WINDOW_S, URGENT_WINDOW_S, Report, StatusReports
+from pyswarm.agent.tasks.reports import (
+    BATCH_WINDOW_S,
+    PASSING_WINDOW_S,
+    URGENT_WINDOW_S,
+    StatusReports,
+    TaskReport,
+)
 from pyswarm.common.security.tls import MAX_REQUEST_BYTES
 from pyswarm.common.types import TaskState, TaskStatus
 
 
-def report(state: TaskState) -> Report:
-    return Report(TaskStatus(state=state))
+def report(state: TaskState) -> TaskReport:
+    return TaskReport(TaskStatus(state=state))
 
 
 @pytest.mark.parametrize(
@@ -54,7 +60,7 @@ async def test_an_urgent_report_is_sent_together_with_those_that_wait() -> None:
 def test_reports_are_split_below_what_a_manager_takes() -> None:
     reports = StatusReports()
     for number in range(200):
-        reports.put(f"t{number:03}", Report(TaskStatus(state=TaskState.FAILED, err="x" * 50_000)))
+        reports.put(f"t{number:03}", TaskReport(TaskStatus(state=TaskState.FAILED, err="x" * 50_000)))
     sent = 0
     while batch := reports.batch():
         assert 0 < sum(len(msgspec.msgpack.encode(report.status)) for _, report in batch) <= MAX_REQUEST_BYTES // 2
@@ -65,7 +71,7 @@ def test_reports_are_split_below_what_a_manager_takes() -> None:
 
 def test_a_refused_report_is_kept_until_the_status_changes() -> None:
     reports = StatusReports()
-    old, new = Report(TaskStatus(state=TaskState.RUNNING)), Report(TaskStatus(state=TaskState.FAILED))
+    old, new = TaskReport(TaskStatus(state=TaskState.RUNNING)), TaskReport(TaskStatus(state=TaskState.FAILED))
     reports.put("t", old)
     reports.refused("t", old)
     assert reports.batch() == []

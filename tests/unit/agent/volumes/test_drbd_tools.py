@@ -11,12 +11,12 @@ from pyswarm.agent.volumes.drbd.events import Resource, resource_name
 from pyswarm.agent.volumes.drbd.tools import Drbd, metadata_bytes
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.system.programs import ProgramFailed
-from pyswarm.common.types.synchronous import Connection, Disk, Role
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdDisk, Role
 from pyswarm.common.volumes.settings import GIB, MIB
 
 FIRST, PEER = "pyswarm-u1", "pyswarm-u1b"
 PRIMARY, SECONDARY = Role.PRIMARY, Role.SECONDARY
-STANDALONE, CONNECTING, CONNECTED = Connection.STANDALONE, Connection.CONNECTING, Connection.CONNECTED
+STANDALONE, CONNECTING, CONNECTED = DrbdConnection.STANDALONE, DrbdConnection.CONNECTING, DrbdConnection.CONNECTED
 
 
 def _recorded(name: str) -> str:
@@ -44,18 +44,18 @@ class Replayed(Drbd):
 @pytest.mark.parametrize(
     ("recording", "name", "expected"),
     [
-        ("alone", FIRST, (PRIMARY, STANDALONE, Disk.UP_TO_DATE, Disk.OUTDATED, False)),
-        ("alone", PEER, (Role.DOWN, STANDALONE, Disk.UNKNOWN, Disk.UNKNOWN, False)),
-        ("resynchronizing", FIRST, (PRIMARY, CONNECTED, Disk.UP_TO_DATE, Disk.INCONSISTENT, False)),
-        ("resynchronizing", PEER, (SECONDARY, CONNECTED, Disk.INCONSISTENT, Disk.UP_TO_DATE, False)),
-        ("current", FIRST, (PRIMARY, CONNECTED, Disk.UP_TO_DATE, Disk.UP_TO_DATE, False)),
-        ("continued", FIRST, (PRIMARY, CONNECTING, Disk.UP_TO_DATE, Disk.OUTDATED, False)),
-        ("frozen", FIRST, (PRIMARY, CONNECTING, Disk.UP_TO_DATE, Disk.UNKNOWN, True)),
-        ("frozen", PEER, (SECONDARY, STANDALONE, Disk.UP_TO_DATE, Disk.UNKNOWN, False)),
-        ("lost", FIRST, (SECONDARY, STANDALONE, Disk.CONSISTENT, Disk.UNKNOWN, False)),
-        ("promoted", PEER, (PRIMARY, STANDALONE, Disk.UP_TO_DATE, Disk.OUTDATED, False)),
-        ("unfinished", "no-device", (SECONDARY, STANDALONE, Disk.DISKLESS, Disk.UNKNOWN, False)),
-        ("unfinished", "no-disk", (SECONDARY, STANDALONE, Disk.DISKLESS, Disk.UNKNOWN, False)),
+        ("alone", FIRST, (PRIMARY, STANDALONE, DrbdDisk.UP_TO_DATE, DrbdDisk.OUTDATED, False)),
+        ("alone", PEER, (Role.DOWN, STANDALONE, DrbdDisk.UNKNOWN, DrbdDisk.UNKNOWN, False)),
+        ("resynchronizing", FIRST, (PRIMARY, CONNECTED, DrbdDisk.UP_TO_DATE, DrbdDisk.INCONSISTENT, False)),
+        ("resynchronizing", PEER, (SECONDARY, CONNECTED, DrbdDisk.INCONSISTENT, DrbdDisk.UP_TO_DATE, False)),
+        ("current", FIRST, (PRIMARY, CONNECTED, DrbdDisk.UP_TO_DATE, DrbdDisk.UP_TO_DATE, False)),
+        ("continued", FIRST, (PRIMARY, CONNECTING, DrbdDisk.UP_TO_DATE, DrbdDisk.OUTDATED, False)),
+        ("frozen", FIRST, (PRIMARY, CONNECTING, DrbdDisk.UP_TO_DATE, DrbdDisk.UNKNOWN, True)),
+        ("frozen", PEER, (SECONDARY, STANDALONE, DrbdDisk.UP_TO_DATE, DrbdDisk.UNKNOWN, False)),
+        ("lost", FIRST, (SECONDARY, STANDALONE, DrbdDisk.CONSISTENT, DrbdDisk.UNKNOWN, False)),
+        ("promoted", PEER, (PRIMARY, STANDALONE, DrbdDisk.UP_TO_DATE, DrbdDisk.OUTDATED, False)),
+        ("unfinished", "no-device", (SECONDARY, STANDALONE, DrbdDisk.DISKLESS, DrbdDisk.UNKNOWN, False)),
+        ("unfinished", "no-disk", (SECONDARY, STANDALONE, DrbdDisk.DISKLESS, DrbdDisk.UNKNOWN, False)),
     ],
 )
 async def test_states(recording: str, name: str, expected: tuple[object, ...]) -> None:
@@ -72,7 +72,7 @@ async def test_sizes_are_in_bytes() -> None:
 async def test_a_failed_disk_is_not_detached_yet() -> None:
     assert (
         await Replayed(_recorded("frozen").replace(" disk:UpToDate", " disk:Failed")).read(FIRST)
-    ).disk is Disk.UNKNOWN
+    ).disk is DrbdDisk.UNKNOWN
 
 
 async def test_no_resource_is_taken_for_down_because_output_is_missing() -> None:

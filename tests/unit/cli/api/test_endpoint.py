@@ -11,12 +11,12 @@ from support.pages import ROOT
 
 from pyswarm.cli.api import choice
 from pyswarm.cli.api.choice import chosen_endpoint
-from pyswarm.cli.api.context_store import Context, create_context
-from pyswarm.cli.api.endpoint import DEFAULT_HOST, Endpoint, TlsFiles, used_context_path
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.context_store import StoredContext, create_context
+from pyswarm.cli.api.endpoint import DEFAULT_HOST, DaemonEndpoint, TlsFiles, used_context_path
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.remote.address import Address, parse_address
 from pyswarm.cli.shared.errors import CliError, UsageError
-from pyswarm.cli.shared.interruption import Changes
+from pyswarm.cli.shared.interruption import ChangeCounter
 
 
 @pytest.fixture(autouse=True)
@@ -33,23 +33,23 @@ def test_each_way_to_choose_a_daemon_takes_precedence_over_those_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("dockers", "used", "variable", "flag"):
-        create_context(Context(Endpoint(f"unix:///{name}", context=name)))
-    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
+        create_context(StoredContext(DaemonEndpoint(f"unix:///{name}", context=name)))
+    assert chosen_endpoint({}) == DaemonEndpoint(DEFAULT_HOST)
     (tmp_path / "config.json").write_text(json.dumps({"currentContext": "dockers"}), "utf-8-sig")
-    assert chosen_endpoint({}) == Endpoint("unix:///dockers", context="dockers")
+    assert chosen_endpoint({}) == DaemonEndpoint("unix:///dockers", context="dockers")
     (tmp_path / "data").mkdir()  # as after a boot, before the daemon starts
-    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
+    assert chosen_endpoint({}) == DaemonEndpoint(DEFAULT_HOST)
     (tmp_path / "data").rmdir()
     (tmp_path / "run").mkdir()  # without a socket, as while the daemon is stopped
-    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
+    assert chosen_endpoint({}) == DaemonEndpoint(DEFAULT_HOST)
     Path(used_context_path()).write_bytes(b"used\r\n")
     assert chosen_endpoint({}).url == "unix:///used"
-    assert chosen_endpoint({"context": "default"}) == Endpoint(DEFAULT_HOST)
+    assert chosen_endpoint({"context": "default"}) == DaemonEndpoint(DEFAULT_HOST)
     monkeypatch.setenv("DOCKER_CONTEXT", "variable")
     assert chosen_endpoint({}).url == "unix:///variable"
     for variable in ("DOCKER_HOST", "PYSWARM_HOST"):
         monkeypatch.setenv(variable, f"unix:///{variable}")
-        assert chosen_endpoint({}) == Endpoint(f"unix:///{variable}")
+        assert chosen_endpoint({}) == DaemonEndpoint(f"unix:///{variable}")
     assert chosen_endpoint({"context": "flag"}).url == "unix:///flag"
     assert chosen_endpoint({"host": "unix:///host"}).url == "unix:///host"
     with pytest.raises(UsageError, match="cannot specify both"):
@@ -59,12 +59,12 @@ def test_each_way_to_choose_a_daemon_takes_precedence_over_those_before(
 
 
 def test_the_daily_backup_ignores_roots_context(monkeypatch: pytest.MonkeyPatch) -> None:
-    create_context(Context(Endpoint("unix:///other", context="other")))
+    create_context(StoredContext(DaemonEndpoint("unix:///other", context="other")))
     Path(used_context_path()).write_text("other\n")
     for line in (ROOT / "deploy/pyswarm-backup.service").read_text().splitlines():
         if line.startswith("Environment="):
             monkeypatch.setenv(*line.split("=")[1:])
-    assert chosen_endpoint({}) == Endpoint(DEFAULT_HOST)
+    assert chosen_endpoint({}) == DaemonEndpoint(DEFAULT_HOST)
 
 
 def test_a_missing_context_is_an_error_and_no_other_daemon_is_taken(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -77,7 +77,7 @@ def test_the_files_for_tls_come_from_flags_the_certificate_path_or_dockers_direc
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host = {"host": "manager1:2376"}
-    assert chosen_endpoint(host) == Endpoint("tcp://manager1:2376")
+    assert chosen_endpoint(host) == DaemonEndpoint("tcp://manager1:2376")
     monkeypatch.setenv("DOCKER_TLS_VERIFY", "1")
     assert chosen_endpoint(host).tls == TlsFiles(*(f"{tmp_path}/{name}.pem" for name in ("ca", "cert", "key")))
     monkeypatch.setenv("DOCKER_CERT_PATH", "/ann")
@@ -107,14 +107,14 @@ def test_addresses_are_split_into_their_parts(url: str, address: Address) -> Non
 )
 def test_an_invalid_address_is_refused_without_showing_a_password(url: str) -> None:
     with pytest.raises(CliError, match="invalid host") as caught:
-        Host(Endpoint(url))
+        DaemonHost(DaemonEndpoint(url))
     assert "hunter2" not in str(caught.value)
 
 
 def test_an_interrupted_command_that_only_reads_is_silent_whatever_flags_come_first() -> None:
     flags = ["--tlsverify", "-H", "manager1", "--tlskey=key.pem"]
-    assert Changes().left_behind([*flags, "service", "logs", "-f", "web"]) == ""
-    assert Changes().left_behind([*flags, "service", "rm", "web"]) == "Interrupted: nothing was changed"
+    assert ChangeCounter().left_behind([*flags, "service", "logs", "-f", "web"]) == ""
+    assert ChangeCounter().left_behind([*flags, "service", "rm", "web"]) == "Interrupted: nothing was changed"
 
 
 def output_of(script: str) -> str:

@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.api.host import UnixTransport
-from pyswarm.cli.api.http import Connection, ConnectionClosed, NotHTTP, Reply, TooLarge
+from pyswarm.cli.api.http import ConnectionClosed, HttpConnection, HttpReply, NotHTTP, ReplyTooLarge
 
 LENGTH = b"HTTP/1.1 200 OK\r\nServer: pyswarm/1\r\nContent-Length: 6\r\n\r\n"
 CHUNKED = b"HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n"
 
 
 @contextmanager
-def answering(folder: Path, answer: bytes, piece: int, times: int = 1) -> Iterator[Connection]:
+def answering(folder: Path, answer: bytes, piece: int, times: int = 1) -> Iterator[HttpConnection]:
     """A server that sends this answer to each request, then closes the connection."""
     path = str(folder / "s")
     with socket.socket(socket.AF_UNIX) as listener:
@@ -35,7 +35,7 @@ def answering(folder: Path, answer: bytes, piece: int, times: int = 1) -> Iterat
 
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
-        connection = Connection(UnixTransport(path).open, 5.0)
+        connection = HttpConnection(UnixTransport(path).open, 5.0)
         yield connection
         connection.close()
         thread.join(5)
@@ -98,7 +98,7 @@ def test_an_answer_that_is_not_http_is_an_error(answer: bytes, tmp_path: Path) -
 
 
 def test_line_breaks_in_a_path_or_a_header_value_are_refused(tmp_path: Path) -> None:
-    connection = Connection(UnixTransport(str(tmp_path / "nobody")).open, 5.0)
+    connection = HttpConnection(UnixTransport(str(tmp_path / "nobody")).open, 5.0)
     for target, value in (("/", "a\r\nX: b"), ("/ \n", "a")):
         with pytest.raises(ValueError, match="characters"):
             connection.request("GET", target, {"X-Registry-Auth": value}, None)
@@ -149,9 +149,9 @@ class Endless(RawIOBase):
 @pytest.mark.parametrize(
     ("head", "filler", "error"),
     [
-        (b"HTTP/1.1 200 OK\r\n\r\n", b"x" * 100, TooLarge),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n", b"", TooLarge),
-        (CHUNKED, b"40\r\n" + b"x" * 64 + b"\r\n", TooLarge),
+        (b"HTTP/1.1 200 OK\r\n\r\n", b"x" * 100, ReplyTooLarge),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 99999999999\r\n\r\n", b"", ReplyTooLarge),
+        (CHUNKED, b"40\r\n" + b"x" * 64 + b"\r\n", ReplyTooLarge),
         (CHUNKED + b"-1\r\n", b"x", NotHTTP),
         (CHUNKED + b"0\r\n", b"Trailer: 1\r\n", NotHTTP),
         (b"HTTP/1.1 200 OK\r\n", b"Name: 1\r\n", NotHTTP),
@@ -159,10 +159,10 @@ class Endless(RawIOBase):
 )
 def test_an_answer_without_end_is_refused(head: bytes, filler: bytes, error: type[OSError]) -> None:
     with pytest.raises(error):
-        Reply(BufferedReader(Endless(head, filler)), "GET", lambda: None).read(1 << 20)
+        HttpReply(BufferedReader(Endless(head, filler)), "GET", lambda: None).read(1 << 20)
 
 
 def test_a_line_without_end_is_refused() -> None:
-    reply = Reply(BufferedReader(Endless(b"HTTP/1.1 200 OK\r\n\r\n", b"x" * 100)), "GET", lambda: None)
-    with pytest.raises(TooLarge, match="16 MiB"):
+    reply = HttpReply(BufferedReader(Endless(b"HTTP/1.1 200 OK\r\n\r\n", b"x" * 100)), "GET", lambda: None)
+    with pytest.raises(ReplyTooLarge, match="16 MiB"):
         reply.read_line()

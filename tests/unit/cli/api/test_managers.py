@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.api.endpoint import Manager
+from pyswarm.cli.api.endpoint import KnownManager
 from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.api.remote.managers import managers_of
 from pyswarm.common.docker.labels import SSH_LABEL
@@ -42,11 +42,11 @@ FIRST = node(1, "root@one", "192.0.2.1")
 def test_a_manager_is_addressed_as_it_was_added_or_like_the_one_that_answers(
     url: str, resolved: str, second: Any, expected: list[str]
 ) -> None:
-    own = Manager(url, "id1")
+    own = KnownManager(url, "id1")
     found = managers_of([second, FIRST], own, parse_address(resolved or url), own)
-    assert found == (Manager(url, "id1", "h1"), *(Manager(each, "id2", "h2") for each in expected))
+    assert found == (KnownManager(url, "id1", "h1"), *(KnownManager(each, "id2", "h2") for each in expected))
 
 
 def test_a_manager_that_was_demoted_leaves_the_addresses_of_the_others_as_they_are() -> None:
-    own, second = Manager("ssh://10.0.0.1", "id1", "h1"), Manager("ssh://10.0.0.2", "id2", "h2")
+    own, second = KnownManager("ssh://10.0.0.1", "id1", "h1"), KnownManager("ssh://10.0.0.2", "id2", "h2")
     assert managers_of([node(2, "", "192.0.2.2")], own, parse_address(own.url), own, [own, second]) == (second,)

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from pyswarm.cli.commands.service import exec as service_exec
 from pyswarm.cli.commands.service.cp import parse_place
-from pyswarm.cli.commands.service.stats import Sample, cpu_percent, used_memory
+from pyswarm.cli.commands.service.stats import StatsSample, cpu_percent, used_memory
 from pyswarm.cli.shared.errors import CliError, DaemonError, NoDaemon, UsageError
 from pyswarm.cli.tasks.container import archives as files
 from pyswarm.cli.tasks.container import terminal
@@ -35,8 +35,8 @@ def test_output_is_told_apart_however_its_bytes_are_split(cuts: list[int]) -> No
 
 
 def test_processor_time_is_shown_in_percent_of_a_core() -> None:
-    def sample(at_s: float, used_s: float) -> Sample:
-        return Sample(at_s, {"cpu_stats": {"cpu_usage": {"total_usage": int(used_s * 1e9)}}})
+    def sample(at_s: float, used_s: float) -> StatsSample:
+        return StatsSample(at_s, {"cpu_stats": {"cpu_usage": {"total_usage": int(used_s * 1e9)}}})
 
     assert cpu_percent(sample(10.0, 1.0), sample(12.0, 4.0)) == pytest.approx(150.0)
     # The container was restarted.

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.composefile.syntax import ports, volumes, words
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.interpolation import StackInterpolation
 from pyswarm.cli.composefile.syntax.merge import merged
 from pyswarm.cli.composefile.syntax.value import Value
@@ -15,7 +15,7 @@ ENVIRONMENT = {"TAG": "1.2", "EMPTY": "", "Mixed_1": "m"}
 
 
 def replaced(text: str) -> str:
-    value = StackInterpolation(ENVIRONMENT, Budget()).apply(Value(text, "f.yml", 3), "services.web.image")
+    value = StackInterpolation(ENVIRONMENT, SizeBudget()).apply(Value(text, "f.yml", 3), "services.web.image")
     assert isinstance(value.data, str)
     assert value.substituted == (value.data != text)
     return value.data
@@ -58,7 +58,7 @@ def test_invalid_variables_are_refused_with_their_place_in_the_file(text: str, m
 def test_variables_in_nested_values_are_replaced_and_unset_ones_noted() -> None:
     inner = {"a": Value(["$TAG", "$NONE", "${ALSO}", "${NOT-x}"], "f", 1), "$TAG": Value(5, "f", 2)}
     inner["a"] = Value([Value(text, "f", 1) for text in inner["a"].data], "f", 1)
-    interpolation = StackInterpolation(ENVIRONMENT, Budget())
+    interpolation = StackInterpolation(ENVIRONMENT, SizeBudget())
 
     result = interpolation.apply(Value(inner, "f", 1))
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pyswarm.cli.composefile.syntax.budget import Budget
+from pyswarm.cli.composefile.syntax.budget import SizeBudget
 from pyswarm.cli.composefile.syntax.dotenv import EnvFiles
 from pyswarm.cli.composefile.syntax.interpolation import ComposeInterpolation
 from pyswarm.cli.composefile.syntax.value import Value
@@ -20,12 +20,14 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def interpolated(text: str, **environment: str) -> str:
-    return str(ComposeInterpolation(ENVIRONMENT | environment, Budget()).apply(Value(text, "f", 1), "key").data)
+    return str(
+        ComposeInterpolation(ENVIRONMENT | environment, SizeBudget()).apply(Value(text, "f", 1), "key").data
+    )
 
 
 def read(content: bytes, raw: bool = False) -> dict[str, str]:
     Path("v.env").write_bytes(content)
-    files = EnvFiles(ENVIRONMENT, Budget())
+    files = EnvFiles(ENVIRONMENT, SizeBudget())
     files.read("v.env", raw=raw)
     return files.variables
 

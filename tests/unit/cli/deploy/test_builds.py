@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.api.endpoint import Endpoint, TlsFiles
+from pyswarm.cli.api.endpoint import DaemonEndpoint, TlsFiles
 from pyswarm.cli.composefile.cluster.builds import builds_of
 from pyswarm.cli.composefile.cluster.translate import translate
 from pyswarm.cli.composefile.project.load import load_project
@@ -18,7 +18,7 @@ from pyswarm.cli.deploy.builds import buildx, classic
 from pyswarm.cli.deploy.builds.context import ARCHIVED_DOCKERFILE, read_context
 from pyswarm.cli.deploy.builds.dockerfile import analyze
 from pyswarm.cli.deploy.builds.images import build_images, old_engine_remedy, outdated, source_tag
-from pyswarm.cli.deploy.builds.sources import Source, read_sources, with_options
+from pyswarm.cli.deploy.builds.sources import BuildSource, read_sources, with_options
 from pyswarm.cli.shared.errors import CliError, DaemonError
 
 WEB = "services: {web: {build: app}}"
@@ -37,7 +37,7 @@ def project_of(directory: Path, text: str = WEB, *services: str) -> Project:
     return load_project(ProjectOptions((str(directory / "compose.yaml"),), "shop", services=services), {})
 
 
-def sources_of(directory: Path, text: str = WEB, *services: str) -> list[Source]:
+def sources_of(directory: Path, text: str = WEB, *services: str) -> list[BuildSource]:
     project = project_of(directory, text, *services)
     return read_sources(project, builds_of(project))
 
@@ -246,15 +246,15 @@ FROM python:${{V%%.*}}-${{V#*-}}-${{V//./_}}-${{V//-/_}}
 @pytest.mark.parametrize(
     ("endpoint", "expected"),
     [
-        (Endpoint("ssh://root@h1"), "--host=ssh://root@h1/run/pyswarm/docker.sock"),
-        (Endpoint("ssh://h1/other.sock"), "--host=ssh://h1/other.sock"),
+        (DaemonEndpoint("ssh://root@h1"), "--host=ssh://root@h1/run/pyswarm/docker.sock"),
+        (DaemonEndpoint("ssh://h1/other.sock"), "--host=ssh://h1/other.sock"),
         (
-            Endpoint("tcp://h1:2376", TlsFiles("a", "b", "c")),
+            DaemonEndpoint("tcp://h1:2376", TlsFiles("a", "b", "c")),
             "--host=tcp://h1:2376 --tlsverify --tlscacert=a --tlscert=b --tlskey=c",
         ),
     ],
 )
-def test_buildx_reaches_the_commands_own_daemon(endpoint: Endpoint, expected: str) -> None:
+def test_buildx_reaches_the_commands_own_daemon(endpoint: DaemonEndpoint, expected: str) -> None:
     assert buildx.endpoint_flags(endpoint) == expected.split()
 
 

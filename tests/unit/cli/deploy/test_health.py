@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
-from pyswarm.cli.deploy.snapshot import Snapshot
+from pyswarm.cli.deploy.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
@@ -34,10 +34,10 @@ def task(
     }
 
 
-def snapshot(*tasks: Any, **fields: Any) -> Snapshot:
+def snapshot(*tasks: Any, **fields: Any) -> ProjectSnapshot:
     names = {each["ServiceID"] for each in tasks}
     spec = {"Mode": {"Replicated": {"Replicas": 1}}}
-    return Snapshot(
+    return ProjectSnapshot(
         {name: {"ID": name, "Spec": spec, **fields} for name in names},
         {name: [each for each in tasks if each["ServiceID"] == name] for name in names},
         {each["ID"] for each in tasks},

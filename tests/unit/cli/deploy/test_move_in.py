@@ -15,7 +15,7 @@ from pyswarm.cli.deploy.move_in.guard import require_no_writers
 from pyswarm.cli.deploy.move_in.mounts import match_mounts, with_moved_data
 from pyswarm.cli.deploy.move_in.old_project.containers import OldProject
 from pyswarm.cli.deploy.move_in.old_project.way_back import has_left
-from pyswarm.cli.deploy.move_in.record import Move
+from pyswarm.cli.deploy.move_in.record import MoveInRecord
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import (
     COMPOSE_SERVICE_LABEL,
@@ -145,6 +145,6 @@ def test_the_way_back_replaces_a_network_only_if_it_is_the_swarms(
     client: Any = SimpleNamespace(request=request, delete=lambda path: request("DELETE", path))
     bridge = {"Name": "shop_default", "Labels": {"com.docker.compose.project": "shop"}}
 
-    OldProject(client, with_volumes(shop), Move("n1", (), (bridge,), {}, {}, ())).restore()
+    OldProject(client, with_volumes(shop), MoveInRecord("n1", (), (bridge,), {}, {}, ())).restore()
 
     assert [line for line in requests if not line.startswith("GET")] == changes

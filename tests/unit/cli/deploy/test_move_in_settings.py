@@ -18,18 +18,18 @@ from pyswarm.cli.deploy.move_in.old_project.containers import remember_container
 from pyswarm.cli.deploy.move_in.plan.images import Pin
 from pyswarm.cli.deploy.move_in.plan.move_plan import MovePlan
 from pyswarm.cli.deploy.move_in.plan.text import difference_lines
-from pyswarm.cli.deploy.move_in.record import Move, decode_move, with_record
+from pyswarm.cli.deploy.move_in.record import MoveInRecord, decode_move, with_record
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject
 from pyswarm.cli.deploy.move_in.survey.names import find_aliases
 from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings
 from pyswarm.cli.deploy.move_in.survey.variables import differing_variables
-from pyswarm.cli.deploy.one_off.job import Job, with_job
+from pyswarm.cli.deploy.one_off.job import OneOffJob, with_job
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignHost, ForeignMount
 from pyswarm.common.docker.secret_archives import MAX_BYTES
 
 IMAGE = {"Id": "sha256:1", "Config": {"Env": ["PATH=/bin"]}}
-EMPTY_RECORD = Move("h2", (), (), {}, {}, ())
+EMPTY_RECORD = MoveInRecord("h2", (), (), {}, {}, ())
 
 
 def container(
@@ -57,7 +57,7 @@ def container(
     return ServiceContainer(listed, inspected, IMAGE, MatchedMounts([], {}, {}, {}, []))
 
 
-def record_of(project: Project, *containers: ServiceContainer) -> Move:
+def record_of(project: Project, *containers: ServiceContainer) -> MoveInRecord:
     return replace(
         EMPTY_RECORD,
         containers=tuple(remember_container(project, old.inspected) for old in containers),
@@ -67,7 +67,7 @@ def record_of(project: Project, *containers: ServiceContainer) -> Move:
     )
 
 
-def templates(project: Project, record: Move) -> dict[str, Any]:
+def templates(project: Project, record: MoveInRecord) -> dict[str, Any]:
     """Returns the task template of each service of the moved project."""
     specs = translate(with_record(project, record)).stack.services
     return {spec["Name"].removeprefix("shop_"): spec["TaskTemplate"] for spec in specs}
@@ -117,7 +117,7 @@ def test_proxies_reach_services_builds_and_jobs_unless_the_files_say_otherwise()
     }
     moved = with_record(project, record)
     assert moved.model["services"]["web"]["build"]["args"] == {"HTTP_PROXY": "http://proxy"}
-    job = with_job(moved, Job("web", "web-run", {}, False, False)).model["services"]["web-run"]
+    job = with_job(moved, OneOffJob("web", "web-run", {}, False, False)).model["services"]["web-run"]
     assert job["environment"]["HTTP_PROXY"] == "http://proxy"
     edited = loaded({"compose.yaml": web("environment: {HTTP_PROXY: ''}")})
     assert templates(edited, record)["web"]["ContainerSpec"]["Env"] == ["HTTP_PROXY="]
@@ -141,7 +141,7 @@ def test_built_images_keep_their_names(release: str, image: str, names: list[str
     "setting", ["extra_hosts: ['host.docker.internal:host-gateway']", "devices: [/dev/ttyUSB0]"]
 )
 def test_a_service_that_uses_the_server_stays_there_while_the_files_say_so(setting: str) -> None:
-    def constraints(record: Move, *settings: str) -> list[str]:
+    def constraints(record: MoveInRecord, *settings: str) -> list[str]:
         placement = templates(loaded({"compose.yaml": web(*settings)}), record)["web"].get("Placement", {})
         return list(placement.get("Constraints", ()))
 
@@ -159,7 +159,7 @@ def test_a_service_that_uses_the_server_stays_there_while_the_files_say_so(setti
 def test_a_job_gets_neither_the_names_nor_the_anonymous_volumes_of_its_service() -> None:
     project = loaded({"compose.yaml": web("volumes: [/cache]")})
     record = replace(record_of(project, container()), volumes={"web": {"/cache": "a" * 64}})
-    job = with_job(with_record(project, record), Job("web", "web-run", {}, False, False))
+    job = with_job(with_record(project, record), OneOffJob("web", "web-run", {}, False, False))
     (spec,) = translate(job).stack.services
     assert "shop-web-1" not in json.dumps(spec)
     assert "a" * 64 not in json.dumps(spec)

@@ -8,7 +8,7 @@ import pytest
 from pyswarm.cli.composefile.cluster.translate import Translation, translate
 from pyswarm.cli.composefile.project.load import load_project
 from pyswarm.cli.composefile.project.model import ProjectOptions
-from pyswarm.cli.deploy.one_off.job import Job, finish_spec, job_key, with_job
+from pyswarm.cli.deploy.one_off.job import OneOffJob, finish_spec, job_key, with_job
 from pyswarm.cli.deploy.one_off.task import exit_code
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
@@ -30,10 +30,10 @@ services:
     deploy: {labels: {traefik.enable: "true"}, placement: {constraints: [node.role == worker]}}
 volumes: {data: {}}
 """
-JOB = Job("web", "web-run-1", {"environment": {"B": "3"}, "command": ["true"]}, True, False)
+JOB = OneOffJob("web", "web-run-1", {"environment": {"B": "3"}, "command": ["true"]}, True, False)
 
 
-def translated(directory: Path, job: Job) -> Translation:
+def translated(directory: Path, job: OneOffJob) -> Translation:
     (directory / "compose.yaml").write_text(PROJECT)
     project = with_job(load_project(ProjectOptions((str(directory / "compose.yaml"),), "shop"), {}), job)
     translation = translate(project)

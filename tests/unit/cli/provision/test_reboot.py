@@ -11,8 +11,8 @@ import pytest
 from support.fake_ssh_hosts import FakeHost, FakeSwarm
 from support.provision import node
 
-from pyswarm.cli.api.endpoint import Endpoint
-from pyswarm.cli.api.host import Host
+from pyswarm.cli.api.endpoint import DaemonEndpoint
+from pyswarm.cli.api.host import DaemonHost
 from pyswarm.cli.api.ssh_host import Output
 from pyswarm.cli.provision import members, reboot, reboot_plan
 from pyswarm.cli.shared.errors import CliError, Detached
@@ -117,7 +117,7 @@ class Rebootable(FakeHost):
 @pytest.fixture
 def swarm(monkeypatch: pytest.MonkeyPatch) -> Swarm:
     swarm = Swarm()
-    swarm.hosts[0].host = Host(Endpoint("ssh://root@h1"), swarm.hosts[0])
+    swarm.hosts[0].host = DaemonHost(DaemonEndpoint("ssh://root@h1"), swarm.hosts[0])
     monkeypatch.setenv("PATH", "")  # so that no ssh can run
     monkeypatch.setattr("pyswarm.cli.provision.hosts.SshHost", {each.name: each for each in swarm.hosts}.get)
     monkeypatch.setattr("pyswarm.cli.provision.hosts.examine", FakeHost.examine)
@@ -325,7 +325,7 @@ def test_the_next_host_is_not_drained_after_a_manager_was_lost(swarm: Swarm) -> 
 def test_hosts_without_systemd_and_the_own_one_are_refused(
     swarm: Swarm, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    swarm.hosts[0].host = Host(Endpoint("unix:///nonexistent"))
+    swarm.hosts[0].host = DaemonHost(DaemonEndpoint("unix:///nonexistent"))
     swarm.hosts[2].facts = replace(swarm.hosts[2].facts, has_systemd=False)
     with pytest.raises(CliError, match="nothing was changed, because of root@h1, root@h3"):
         run("--all")

@@ -12,9 +12,9 @@ from click.testing import CliRunner
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.main import root
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.shared.input_files import MIB, TooLarge, read_file, read_input
+from pyswarm.cli.shared.input_files import MIB, InputTooLarge, read_file, read_input
 from pyswarm.cli.shared.key_values import environment_files
-from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.security import encrypted_backup
 
 HEAD = Head(cluster_id="c1", release="0.2", made_at_s=1.7e9, index=9, term=3, generation=1, state_bytes=5)
@@ -47,10 +47,10 @@ def test_input_of_exactly_the_limit_is_read(size: int, monkeypatch: pytest.Monke
 def test_input_without_a_size_is_read_only_up_to_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = io.BytesIO(bytes(3 * MIB))
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(stream))
-    with pytest.raises(TooLarge, match="limit of 1 MiB"):
+    with pytest.raises(InputTooLarge, match="limit of 1 MiB"):
         read_input("-", MIB)
     assert stream.tell() < 2 * MIB
-    with pytest.raises(TooLarge, match="limit of 10 bytes"):
+    with pytest.raises(InputTooLarge, match="limit of 10 bytes"):
         read_file("/dev/zero", 10)
 
 
@@ -108,7 +108,9 @@ def test_names_in_an_environment_file_count_with_their_values() -> None:
 @pytest.mark.parametrize("options", ["", "--passphrase-file passphrase"])
 def test_any_damage_to_an_encrypted_backup_is_named(options: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(encrypted_backup, "_SCRYPT_COST", 2)  # the real one takes 0.2 s for each file
-    whole = encrypted_backup.encrypt_backup(encode_backup(Backup(HEAD, b"state")), "p", "passphrase", 1.7e9)
+    whole = encrypted_backup.encrypt_backup(
+        encode_backup(SwarmBackupFile(HEAD, b"state")), "p", "passphrase", 1.7e9
+    )
     Path("passphrase").write_text("p\n")
     flipped = [
         whole[:at] + bytes([whole[at] ^ bits]) + whole[at + 1 :]

@@ -13,13 +13,13 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.swarm.ca import parse_external_ca
 from pyswarm.cli.commands.swarm.lock import read_unlock_key
 from pyswarm.cli.main import root
-from pyswarm.common.backups.swarm_file import Backup, Head, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, encode_backup
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.security import encrypted_backup
 from pyswarm.gateway.auth.tls_listener import TLSFiles, server_context
 
 HEAD = Head(cluster_id="c1", release="0.3", made_at_s=1.7e9, index=9, term=3, generation=1, state_bytes=5)
-BACKUP = encode_backup(Backup(HEAD, b"state"))
+BACKUP = encode_backup(SwarmBackupFile(HEAD, b"state"))
 MARK = "\ufeff"
 ENCODINGS = pytest.mark.parametrize(
     ("mark", "encoding"), [("", "utf-8"), (MARK, "utf-8"), (MARK, "utf-16-le"), (MARK, "utf-16-be")]

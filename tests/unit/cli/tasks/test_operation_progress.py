@@ -10,11 +10,11 @@ from pyswarm.cli import main
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.tasks.progress import operation as progress
-from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, Progress
+from pyswarm.common.types.operation import Operation, OperationProgress, OperationSpec, OperationState
 from pyswarm.gateway.routes.operations import operation_json
 
 
-def shown(how_far: Progress | None = None, **fields: Any) -> Any:
+def shown(how_far: OperationProgress | None = None, **fields: Any) -> Any:
     return operation_json(
         Operation(id="o" * 25, spec=OperationSpec(kind="move", name="h1/data"), **fields), how_far
     )
@@ -38,7 +38,9 @@ def _no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_bytes_and_rate_are_shown_also_across_an_election(capsys: pytest.CaptureFixture[str]) -> None:
-    copying = shown(Progress(done_bytes=10**8, total_bytes=10**9, bytes_per_second=5 * 10**7), step="copying")
+    copying = shown(
+        OperationProgress(done_bytes=10**8, total_bytes=10**9, bytes_per_second=5 * 10**7), step="copying"
+    )
     done = shown(state=OperationState.COMPLETED, result="h2/data", warnings=("the old copy stays",))
     assert followed(DaemonError(503, "no leader"), copying, done)["Result"] == "h2/data"
     out, err = capsys.readouterr()

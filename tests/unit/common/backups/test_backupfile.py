@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from pyswarm.cli.commands.swarm.backup import name_at, outdated
-from pyswarm.common.backups.swarm_file import Backup, Head, decode_backup, encode_backup
+from pyswarm.common.backups.swarm_file import Head, SwarmBackupFile, decode_backup, encode_backup
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.manager.consensus.state.machine import Machine
 
@@ -26,7 +26,7 @@ HEAD = Head(
 def test_the_file_format_of_backups_has_not_changed() -> None:
     """Fails when the file format changes. Then FORMAT must change too."""
     golden = bytes.fromhex((GOLDEN / "backup_v1.hex").read_text())
-    assert encode_backup(Backup(HEAD, STATE)) == golden
+    assert encode_backup(SwarmBackupFile(HEAD, STATE)) == golden
     backup = decode_backup(golden)
     assert backup.head == HEAD
     machine = Machine()
@@ -34,7 +34,7 @@ def test_the_file_format_of_backups_has_not_changed() -> None:
     assert len(machine.view.services) > 0
 
 
-WHOLE = encode_backup(Backup(HEAD, STATE))
+WHOLE = encode_backup(SwarmBackupFile(HEAD, STATE))
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from pyswarm.common.types.notify import Notification
 from pyswarm.common.types.status import Severity
 from pyswarm.manager.monitoring.notify.delivery import deliver
 from pyswarm.manager.monitoring.notify.message import message_of
-from pyswarm.manager.monitoring.notify.protocol import Order, Outcome, Result, failure_in
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOrder, DeliveryOutcome, Result, failure_in
 
 DOWN = Notification(
     event="problem",
@@ -58,20 +58,20 @@ async def server() -> AsyncIterator[Server]:
 async def test_mail() -> None:
     port, mails = free_port("127.0.0.1"), list[Mail]()
     with smtp_server(port, mails.append):
-        assert await deliver(Order("send", mail_url(port), MESSAGE)) == Outcome()
-        refused = await deliver(Order("send", mail_url(port, "unknown@example.org"), MESSAGE))
+        assert await deliver(DeliveryOrder("send", mail_url(port), MESSAGE)) == DeliveryOutcome()
+        refused = await deliver(DeliveryOrder("send", mail_url(port, "unknown@example.org"), MESSAGE))
 
     assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Node h1 is down"]
     assert "$ pyswarm node failover h1" in mails[0]["text"].splitlines()
-    assert refused == Outcome(Result.FAILED, "the mail server answered with code 550")
-    unreachable = await deliver(Order("send", mail_url(port), MESSAGE))
-    assert unreachable == Outcome(Result.FAILED, "the server refused the connection")
+    assert refused == DeliveryOutcome(Result.FAILED, "the mail server answered with code 550")
+    unreachable = await deliver(DeliveryOrder("send", mail_url(port), MESSAGE))
+    assert unreachable == DeliveryOutcome(Result.FAILED, "the server refused the connection")
 
 
 async def test_a_mail_that_is_too_large_for_the_server_is_shortened() -> None:
     port, mails = free_port("127.0.0.1"), list[Mail]()
     with smtp_server(port, mails.append, limit_bytes=5000):
-        assert await deliver(send_order(mail_url(port), problems(100))) == Outcome()
+        assert await deliver(send_order(mail_url(port), problems(100))) == DeliveryOutcome()
 
     assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: Service app0 keeps failing (and 99 more)"]
 
@@ -80,7 +80,7 @@ async def test_a_mail_that_a_spam_filter_refuses_is_sent_without_names() -> None
     port, mails = free_port("127.0.0.1"), list[Mail]()
     suspect = msgspec.structs.replace(DOWN, title=f"Domain {SPAM_WORD}.example.org is unavailable")
     with smtp_server(port, mails.append):
-        assert await deliver(send_order(mail_url(port), [suspect])) == Outcome()
+        assert await deliver(send_order(mail_url(port), [suspect])) == DeliveryOutcome()
 
     assert [mail["subject"] for mail in mails] == ["[pyswarm] ERROR: 1"]
 
@@ -103,7 +103,9 @@ def test_only_a_mail_that_is_refused_for_its_content_is_given_up(code: int, repl
 async def test_a_mail_that_one_recipient_has_got_is_not_repeated() -> None:
     port, mails = free_port("127.0.0.1"), list[Mail]()
     with smtp_server(port, mails.append):
-        outcome = await deliver(Order("send", mail_url(port, "ops@example.org,unknown@example.org"), MESSAGE))
+        outcome = await deliver(
+            DeliveryOrder("send", mail_url(port, "ops@example.org,unknown@example.org"), MESSAGE)
+        )
 
     assert len(mails) == 1
     assert outcome.result is Result.GIVEN_UP
@@ -111,8 +113,11 @@ async def test_a_mail_that_one_recipient_has_got_is_not_repeated() -> None:
 
 
 async def test_a_plain_url_gets_the_documented_json(server: Server) -> None:
-    assert await deliver(Order("send", f"http://ann:p%40ss@{server.addr}/hook?key=1", MESSAGE)) == Outcome()
-    assert await deliver(Order("ping", f"http://{server.addr}/abc")) == Outcome()
+    assert (
+        await deliver(DeliveryOrder("send", f"http://ann:p%40ss@{server.addr}/hook?key=1", MESSAGE))
+        == DeliveryOutcome()
+    )
+    assert await deliver(DeliveryOrder("ping", f"http://{server.addr}/abc")) == DeliveryOutcome()
 
     (line, headers, body), ping = server.requests
     assert (line, ping[0], headers["Authorization"]) == ("POST /hook?key=1", "GET /abc", "Basic YW5uOnBAc3M=")
@@ -124,14 +129,14 @@ async def test_a_plain_url_gets_the_documented_json(server: Server) -> None:
 
 @pytest.mark.parametrize(("scheme", "status"), [("http", 302), ("http", 500), ("json", 403)])
 async def test_a_failure_has_only_the_status(server: Server, scheme: str, status: int) -> None:
-    outcome = await deliver(Order("send", f"{scheme}://{server.addr}/{status}/s3cret", MESSAGE))
+    outcome = await deliver(DeliveryOrder("send", f"{scheme}://{server.addr}/{status}/s3cret", MESSAGE))
 
-    assert outcome == Outcome(Result.FAILED, f"the server answered with HTTP status {status}")
+    assert outcome == DeliveryOutcome(Result.FAILED, f"the server answered with HTTP status {status}")
 
 
 @pytest.mark.parametrize("url", ["nosuch://s3cret", "http://127.0.0.1:s3cret/", "https:///s3cret"])
 async def test_an_invalid_url_is_not_quoted(url: str) -> None:
-    error = (await deliver(Order("check", url))).error
+    error = (await deliver(DeliveryOrder("check", url))).error
 
     assert "URL" in error
     assert "s3cret" not in error
@@ -139,7 +144,7 @@ async def test_an_invalid_url_is_not_quoted(url: str) -> None:
 
 @pytest.mark.parametrize(("url", "library"), [("mqtts://h/s3cret", "paho-mqtt"), ("xmpp://a:s3cret@h", "slixmpp")])
 async def test_a_url_that_needs_a_missing_library_names_it(url: str, library: str) -> None:
-    error = (await deliver(Order("check", url))).error
+    error = (await deliver(DeliveryOrder("check", url))).error
 
     assert f"needs the Python library {library}" in error
     assert f'-m pip install "{library}' in error

@@ -9,7 +9,7 @@ from support.notification_services import APIS, KEY, WEBHOOK, mocked, problems, 
 
 from pyswarm.manager.monitoring.notify.apprise_services import PAGERS
 from pyswarm.manager.monitoring.notify.child import carry_out
-from pyswarm.manager.monitoring.notify.protocol import Outcome, OutOfTime, Result
+from pyswarm.manager.monitoring.notify.protocol import DeliveryOutcome, OutOfTime, Result
 
 FIRST, SECOND = problems(2)
 RESOLVED = replace(FIRST, event="resolved")
@@ -20,7 +20,7 @@ TEST = replace(FIRST, event="test", id="test", title="Notifications to ops work"
 @pytest.mark.parametrize("api", APIS)
 def test_many_problems_are_one_message_that_fits(api: str, service_name: str) -> None:
     with mocked(APIS[api]) as service:
-        assert carry_out(send_order(service.api.url, problems(200, service_name))) == Outcome()
+        assert carry_out(send_order(service.api.url, problems(200, service_name))) == DeliveryOutcome()
 
     assert service.statuses == [service.api.accepted_status]
     (text,) = service.texts
@@ -31,7 +31,7 @@ def test_many_problems_are_one_message_that_fits(api: str, service_name: str) ->
 @pytest.mark.parametrize("api", APIS)
 def test_a_test_succeeds_only_with_the_right_key(api: str) -> None:
     with mocked(APIS[api]) as service:
-        assert carry_out(send_order(service.api.url, [TEST])) == Outcome()
+        assert carry_out(send_order(service.api.url, [TEST])) == DeliveryOutcome()
         refused = carry_out(send_order(service.api.url.replace(KEY, "w" * len(KEY)), [TEST]))
 
     assert len(service.accepted) == 1
@@ -52,7 +52,7 @@ def test_a_log_gets_messages_but_cannot_confirm_a_test() -> None:
         log.settimeout(30)
         url = f"rsyslog://127.0.0.1:{log.getsockname()[1]}"
 
-        assert carry_out(send_order(url, [FIRST])) == Outcome()
+        assert carry_out(send_order(url, [FIRST])) == DeliveryOutcome()
         assert FIRST.title.encode() in log.recv(4096)
         assert "gives no answer" in carry_out(send_order(url, [TEST])).error
 
@@ -60,8 +60,8 @@ def test_a_log_gets_messages_but_cannot_confirm_a_test() -> None:
 @pytest.mark.parametrize("api", ["pagerduty", "opsgenie", "jira"])
 def test_a_pager_gets_only_what_is_still_a_problem(api: str) -> None:
     with mocked(APIS[api]) as service:
-        assert carry_out(send_order(service.api.url, [RESOLVED])) == Outcome(Result.SKIPPED)
-        assert carry_out(send_order(service.api.url, [FIRST, SECOND, RESOLVED])) == Outcome()
+        assert carry_out(send_order(service.api.url, [RESOLVED])) == DeliveryOutcome(Result.SKIPPED)
+        assert carry_out(send_order(service.api.url, [FIRST, SECOND, RESOLVED])) == DeliveryOutcome()
 
     (text,) = service.texts
     assert SECOND.title in text
@@ -87,19 +87,19 @@ def test_a_message_beyond_the_quota_is_kept_for_later() -> None:
 def test_a_refused_message_is_shortened_until_it_quotes_no_name_and_then_given_up() -> None:
     with mocked(APIS["discord"]) as service:
         service.objects_to = lambda body: b"app0" in body
-        assert carry_out(send_order(service.api.url, problems(20))) == Outcome()
+        assert carry_out(send_order(service.api.url, problems(20))) == DeliveryOutcome()
         service.objects_to = lambda _body: True
         outcome = carry_out(send_order(service.api.url, problems(20)))
 
     assert service.statuses == [400, 400, 204, 400, 400, 400]
     assert "ERROR: 20" in service.texts[0]
-    assert outcome == Outcome(Result.GIVEN_UP, "the server answered with HTTP status 400")
+    assert outcome == DeliveryOutcome(Result.GIVEN_UP, "the server answered with HTTP status 400")
 
 
 def test_a_shortened_message_goes_only_to_the_recipient_that_has_refused_the_long_one() -> None:
     with mocked(APIS["telegram"]) as service:
         service.objects_to = lambda body: b"-1002" in body and len(body) > 1000
-        assert carry_out(send_order(f"{service.api.url}/-1002", problems(20))) == Outcome()
+        assert carry_out(send_order(f"{service.api.url}/-1002", problems(20))) == DeliveryOutcome()
 
     assert [body["chat_id"] for body in service.accepted] == [-1001, -1002]
 
@@ -125,7 +125,7 @@ def test_a_webhook_gets_every_entry_with_its_id(limit_bytes: int, statuses: list
     sent = [*problems(100), RESOLVED]
     with mocked(WEBHOOK) as service:
         service.objects_to = lambda body: len(body) > limit_bytes
-        assert carry_out(send_order(f"http://{service.addr}/{KEY}", sent)) == Outcome()
+        assert carry_out(send_order(f"http://{service.addr}/{KEY}", sent)) == DeliveryOutcome()
 
     assert service.statuses == statuses
     entries = service.accepted[0]["Notifications"]

@@ -27,7 +27,7 @@ from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeState, NodeStatus, Service, ServiceSpec, Task, TaskState, TaskStatus
 from pyswarm.gateway.streams.logs import LogStream
-from pyswarm.manager.nodes.logs.nodefeed import State
+from pyswarm.manager.nodes.logs.nodefeed import FeedState
 from pyswarm.proto.errors import SessionInvalid, error_from_rpc
 from pyswarm.proto.v1 import logs_pb2 as pb
 from pyswarm.proto.v1 import logs_pb2_grpc
@@ -222,7 +222,7 @@ async def test_following_goes_on_with_a_node_that_was_given_up_while_it_listened
             # A node is down while its engine is away, and keeps its session.
             down = NodeStatus(state=NodeState.DOWN, engineless=True)
             await cluster.store.update(lambda tx: tx.update(_with(tx.view.nodes.find(feed.node_id), status=down)))
-            await until(lambda: feed.state is State.ABSENT, "the node is given up")
+            await until(lambda: feed.state is FeedState.ABSENT, "the node is given up")
             await cluster.store.update(lambda tx: _ready(tx, host))
         host.engine.say(name, "after")
         await client.until("after")

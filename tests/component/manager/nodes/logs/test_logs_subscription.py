@@ -25,7 +25,7 @@ from pyswarm.common.types import (
 )
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.nodes.logs import LogBroker
-from pyswarm.manager.nodes.logs.nodefeed import MAX_WAITING_BYTES, NodeFeed, State
+from pyswarm.manager.nodes.logs.nodefeed import MAX_WAITING_BYTES, FeedState, NodeFeed
 from pyswarm.manager.nodes.logs.subscription import OPEN_TIMEOUT_S, ORDER_TIMEOUT_S, LogSubscription
 from pyswarm.proto.errors import SessionInvalid
 from pyswarm.proto.logs import cursor_of, position_of
@@ -162,7 +162,7 @@ async def test_a_slow_node_does_not_hold_up_the_others(reader: Reader) -> None:
 async def test_absent_nodes_are_named_at_the_end(reader: Reader) -> None:
     await reader.form(3, down=("n2",))
     reader.open()
-    assert reader.feed("n2").state is State.ABSENT
+    assert reader.feed("n2").state is FeedState.ABSENT
     stream = reader.feed("n1").open()
     await reader.feed("n1").put(stream, message("t1", (1, "a1"), caught_up=True))
     reader.feed("n1").finish(stream)
@@ -347,7 +347,7 @@ async def test_logs_that_were_not_asked_for_are_refused(reader: Reader) -> None:
     # An invalid frame ends that node's part, but not the reader.
     await feed.put(stream, pb.PublishLogsMessage(chunks=[pb.LogChunk(task_id="t1", frames=b"rubbish")]))
     await reader.clock.settle()
-    assert feed.state is State.ABSENT
+    assert feed.state is FeedState.ABSENT
     reader.feed("n2").finish(reader.feed("n2").open())
     await reader.reading
     assert "node h1 is not available" in reader.notice

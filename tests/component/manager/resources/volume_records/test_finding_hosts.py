@@ -12,7 +12,7 @@ from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.recorded_paths import PathUse, encode_paths
 from pyswarm.common.types import ResourceRequirements, Resources, Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.hosts import Host, HostsQuery
+from pyswarm.common.types.hosts import HostAnswer, HostsQuery
 from pyswarm.common.types.service import Placement
 from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.resources.volume_records import volume_id
@@ -35,7 +35,7 @@ async def test_each_node_says_what_it_has_or_why_it_cannot(tmp_path: Path) -> No
         await cluster.store.update(_upgrade_h2)
         request = pb.FindHostsRequest(query=msgspec.msgpack.encode(query))
         reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
-    one, two, silent = (msgspec.msgpack.decode(host, type=Host) for host in reply.objects)
+    one, two, silent = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     assert (one.hostname, one.state, one.fits, two.fits) == ("h1", "", (True, False), (True, True))
     assert [state.value for state in two.paths] == ["data", "empty", "data", "missing"]
     assert (one.outdated, two.outdated) == (True, False)
@@ -62,7 +62,7 @@ async def test_a_node_has_room_for_a_group_only_if_it_has_for_the_sum() -> None:
         await cluster.store.update(grow)
         request = pb.FindHostsRequest(query=msgspec.msgpack.encode(HostsQuery(groups=((one,), (one, one)))))
         reply = await cluster.client(0).call(calls.FIND_HOSTS, request)
-    (host,) = (msgspec.msgpack.decode(host, type=Host) for host in reply.objects)
+    (host,) = (msgspec.msgpack.decode(host, type=HostAnswer) for host in reply.objects)
     assert host.has_room == (True, False)
 
 

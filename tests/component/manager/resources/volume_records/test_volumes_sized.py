@@ -18,7 +18,7 @@ from pyswarm.manager.consensus.state import Transaction
 from pyswarm.manager.control.services import ServiceChanges
 from pyswarm.manager.resources.volume_records import VolumeIndex, note_created
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
 
 SETTLE_S = 2.0
@@ -72,7 +72,7 @@ def only_volume(swarm: Swarm) -> Volume:
 def hints(swarm: Swarm, task: Task) -> list[str]:
     view = swarm.store.view
     volumes = VolumeIndex(view.volumes.values(), view.services.values())
-    snapshot = Snapshot(ClusterLoad(view.nodes.values(), view.tasks.values()), volumes=volumes)
+    snapshot = SchedulerSnapshot(ClusterLoad(view.nodes.values(), view.tasks.values()), volumes=volumes)
     return sorted(rejection.hint for rejection in why_task(task, snapshot).rejections)
 
 

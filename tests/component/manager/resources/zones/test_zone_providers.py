@@ -13,7 +13,13 @@ from support.dns_providers import NAMESERVER, READ_ONLY_TOKEN, TOKEN, Cloudflare
 from pyswarm.common.domains.dns_providers import DNS_PROVIDERS
 from pyswarm.manager.resources.zones import child, providers
 from pyswarm.manager.resources.zones.child_calls import ask_provider
-from pyswarm.manager.resources.zones.protocol import Change, Credentials, RecordSet, Reply, Request
+from pyswarm.manager.resources.zones.protocol import (
+    ProviderCredentials,
+    RecordChange,
+    RecordSet,
+    ZoneReply,
+    ZoneRequest,
+)
 from pyswarm.manager.resources.zones.providers import hetzner as hetzner_provider
 
 SHOP, NEW, CHALLENGE = f"shop.{ZONE}", f"new.{ZONE}", f"_acme-challenge.{ZONE}"
@@ -40,16 +46,16 @@ def api(request: pytest.FixtureRequest, cloudflare: Cloudflare, hetzner: Hetzner
     return cloudflare if request.param == "cloudflare" else hetzner
 
 
-def request_to(api: FakeApi, *changes: Change) -> Request:
-    return Request(ZONE, type(api).__name__.lower(), Credentials(TOKEN), api.url, changes=changes)
+def request_to(api: FakeApi, *changes: RecordChange) -> ZoneRequest:
+    return ZoneRequest(ZONE, type(api).__name__.lower(), ProviderCredentials(TOKEN), api.url, changes=changes)
 
 
-async def handle(request: Request) -> Reply:
+async def handle(request: ZoneRequest) -> ZoneReply:
     """Does the work of the child process in a thread."""
     return await asyncio.to_thread(child.handle, request)
 
 
-def reasons(reply: Reply) -> dict[str, str]:
+def reasons(reply: ZoneReply) -> dict[str, str]:
     assert reply.error == ""
     return {failure.name: failure.reason for failure in reply.failures}
 
@@ -79,11 +85,11 @@ async def test_only_the_given_record_sets_change(api: FakeApi) -> None:
     api.add(CHALLENGE, "TXT", '"theirs"')
 
     changes = (
-        Change(SHOP, "A", (H1, H2), (H2, H3)),
-        Change(f"old.{ZONE}", "A", (H1,), ()),
-        Change(ZONE, "A", (H1,), (H2, H3)),
-        Change(f"*.{ZONE}", "A", (), (H2,)),
-        Change(CHALLENGE, "TXT", ("theirs",), ("ours", "theirs")),
+        RecordChange(SHOP, "A", (H1, H2), (H2, H3)),
+        RecordChange(f"old.{ZONE}", "A", (H1,), ()),
+        RecordChange(ZONE, "A", (H1,), (H2, H3)),
+        RecordChange(f"*.{ZONE}", "A", (), (H2,)),
+        RecordChange(CHALLENGE, "TXT", ("theirs",), ("ours", "theirs")),
     )
     reply = await handle(request_to(api, *changes))
     assert RecordSet(f"other119.{ZONE}", "A", ("203.0.113.1",), 3600) in reply.records
@@ -96,7 +102,7 @@ async def test_only_the_given_record_sets_change(api: FakeApi) -> None:
 
 async def test_nothing_changes_without_a_read_that_agrees(api: FakeApi) -> None:
     api.add(SHOP, "A", "203.0.113.1")
-    request = request_to(api, Change(SHOP, "A", (), (H1,)))
+    request = request_to(api, RecordChange(SHOP, "A", (), (H1,)))
     assert reasons(await handle(request)) == {SHOP: "somebody else changed them at the same time"}
     assert "no such zone" in (await handle(replace(request, zone="example.net"))).error
     api.fails_to_list = True
@@ -105,8 +111,8 @@ async def test_nothing_changes_without_a_read_that_agrees(api: FakeApi) -> None:
 
 
 async def test_a_token_that_only_reads_is_not_tried_for_every_name(api: FakeApi) -> None:
-    changes = [Change(f"app{number}.{ZONE}", "A", (), (H1,)) for number in range(100)]
-    reply = await handle(replace(request_to(api, *changes), credentials=Credentials(READ_ONLY_TOKEN)))
+    changes = [RecordChange(f"app{number}.{ZONE}", "A", (), (H1,)) for number in range(100)]
+    reply = await handle(replace(request_to(api, *changes), credentials=ProviderCredentials(READ_ONLY_TOKEN)))
     assert "Authentication error" in reply.error or "token_readonly" in reply.error
     assert len(writes(api)) < 50
 
@@ -117,7 +123,11 @@ async def test_cloudflare_removes_a_host_from_a_zone_that_is_over_its_quota(clou
     cloudflare.add(SHOP, "A", H1)
     cloudflare.add(SHOP, "A", H2)
     cloudflare.add(ZONE, "A", H2)
-    changes = Change(NEW, "A", (), (H1,)), Change(SHOP, "A", (H1, H2), (H1, H3)), Change(ZONE, "A", (H2,), (H1,))
+    changes = (
+        RecordChange(NEW, "A", (), (H1,)),
+        RecordChange(SHOP, "A", (H1, H2), (H1, H3)),
+        RecordChange(ZONE, "A", (H2,), (H1,)),
+    )
     reply = await handle(request_to(cloudflare, *changes))
     assert reasons(reply) == dict.fromkeys((NEW, SHOP), "Record quota exceeded. (HTTP 400)")
     assert [cloudflare.values(name) for name in (NEW, SHOP, ZONE)] == [[], [H1], [H1]]
@@ -127,8 +137,8 @@ async def test_removals_come_before_cloudflares_rate_limit(cloudflare: Cloudflar
     cloudflare.add(SHOP, "A", H1, ttl=60)
     cloudflare.add(SHOP, "A", H2, ttl=60)
     cloudflare.max_requests = 20
-    additions = [Change(f"app{number}.{ZONE}", "A", (), (H1,)) for number in range(100)]
-    reply = await handle(request_to(cloudflare, *additions, Change(SHOP, "A", (H1, H2), (H1,))))
+    additions = [RecordChange(f"app{number}.{ZONE}", "A", (), (H1,)) for number in range(100)]
+    reply = await handle(request_to(cloudflare, *additions, RecordChange(SHOP, "A", (H1, H2), (H1,))))
     assert ("HTTP 429" in reply.error, cloudflare.values(SHOP)) == (True, [H1])
 
 
@@ -136,8 +146,8 @@ async def test_cloudflare_keeps_records_proxied_and_their_comments(cloudflare: C
     cloudflare.add(SHOP, "A", H1, ttl=1, proxied=False, comment="mine")
     cloudflare.add(SHOP, "A", H2, ttl=1, proxied=True, comment="mine")
     changes = (
-        Change(SHOP, "A", (H1, H2), (H3, H4, "192.0.2.5"), is_proxied=True),
-        Change(NEW, "A", (), ("10.0.0.1",), is_proxied=True),
+        RecordChange(SHOP, "A", (H1, H2), (H3, H4, "192.0.2.5"), is_proxied=True),
+        RecordChange(NEW, "A", (), ("10.0.0.1",), is_proxied=True),
     )
     reply = await handle(request_to(cloudflare, *changes))
     assert reply.records == (RecordSet(SHOP, "A", (H1, H2), 300, is_proxied=True),)
@@ -173,7 +183,7 @@ async def test_hetzners_actions_run_together_and_fail_alone(hetzner: Hetzner) ->
         hetzner.add(name, "A", H1, ttl=60)
         hetzner.add(name, "A", H2, ttl=60)
     hetzner.protected, hetzner.failing, hetzner.action_s = {names[0]}, {names[1]}, 1.0
-    reply = await handle(request_to(hetzner, *(Change(name, "A", (H1, H2), (H1,)) for name in names)))
+    reply = await handle(request_to(hetzner, *(RecordChange(name, "A", (H1, H2), (H1,)) for name in names)))
     assert reasons(reply) == {names[0]: "the RRSet is protected (protected)", names[1]: "Action failed"}
     assert [name for name in names if H2 in hetzner.values(name)] == names[:2]
     assert hetzner.most_actions_at_once > 4
@@ -184,7 +194,7 @@ async def test_hetzners_actions_run_together_and_fail_alone(hetzner: Hetzner) ->
 async def test_an_action_that_does_not_end_is_a_failure(hetzner: Hetzner, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hetzner_provider, "ACTION_TIMEOUT_S", 0.2)
     hetzner.action_s = 3600
-    reply = await handle(request_to(hetzner, Change(NEW, "A", (), (H1,))))
+    reply = await handle(request_to(hetzner, RecordChange(NEW, "A", (), (H1,))))
     assert "has not finished" in reasons(reply)[NEW]
 
 
@@ -202,14 +212,16 @@ async def test_bind_removes_a_host_although_it_refuses_other_changes(tmp_path: P
             f"add Old.{ZONE} 60 DNAME Example.NET.",
             rf'add {CHALLENGE} 60 TXT "gr\252n" "two"',
         )
-        request = Request(ZONE, "rfc2136", Credentials(SECRET, "swarm", "hmac-sha256"), server.host, server.port)
+        request = ZoneRequest(
+            ZONE, "rfc2136", ProviderCredentials(SECRET, "swarm", "hmac-sha256"), server.host, server.port
+        )
         records = {(record.name, record.type): record.values for record in (await handle(request)).records}
         assert records[f"old.{ZONE}", "DNAME"] == ("example.net",)
         theirs = records[CHALLENGE, "TXT"]
         changes = (
-            Change(NEW, "A", (), (H1,)),
-            Change(SHOP, "A", (H1, H2), (H1, H3)),
-            Change(CHALLENGE, "TXT", theirs, (*theirs, "ours")),
+            RecordChange(NEW, "A", (), (H1,)),
+            RecordChange(SHOP, "A", (H1, H2), (H1, H3)),
+            RecordChange(CHALLENGE, "TXT", theirs, (*theirs, "ours")),
         )
         reply = await handle(replace(request, changes=changes))
         assert reasons(reply) == {NEW: "the server answered the update with REFUSED"}

@@ -39,7 +39,7 @@ from pyswarm.common.types import (
     UpdateConfig,
 )
 from pyswarm.common.types.node import DiscreteGenericResource, GenericResource, NamedGenericResource
-from pyswarm.manager.control.nodes import NodeControl
+from pyswarm.manager.control.nodes import NodeHandlers
 from pyswarm.manager.resources.volume_records import give_up_volume
 from pyswarm.manager.tasks.orchestrator import Orchestrator
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
@@ -259,7 +259,7 @@ class Services(RuleBasedStateMachine):
         async def work() -> None:
             self.swarm.agents.destroy(node_id)
             await self.swarm.agents.set_state(node_id, NodeState.DOWN)
-            actions = NodeControl(self.swarm.store, SoleLeader(), self.swarm.clock)
+            actions = NodeHandlers(self.swarm.store, SoleLeader(), self.swarm.clock)
             await actions.remove(node_id, force=True)  # force is needed if slots keep data there
             await self.swarm.store.update(lambda tx: give_up_volume(tx, node_id, "data"))
             node = await self.swarm.agents.add_node(name, PLENTY)

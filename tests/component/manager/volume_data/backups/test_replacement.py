@@ -14,7 +14,7 @@ from support.managers import eventually
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume, VolumeSpec
-from pyswarm.common.types.backup import Backup, Snapshot
+from pyswarm.common.types.backup import Backup, ResticSnapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replacement import FormerData
@@ -27,7 +27,9 @@ from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
 
 YESTERDAY, TODAY = datetime(2020, 1, 1, tzinfo=UTC), datetime(2020, 1, 2, tzinfo=UTC)
-BACKUP = Backup(id="b", snapshot=Snapshot(id="a" * 64), repository=Repository(volume_id="u"), started_at=YESTERDAY)
+BACKUP = Backup(
+    id="b", snapshot=ResticSnapshot(id="a" * 64), repository=Repository(volume_id="u"), started_at=YESTERDAY
+)
 CANCELLABLE = ("replacement.prepare", "backup.restore", "replacement.check")
 ACTIONS = (*CANCELLABLE, "replacement.swap", "replica.drop")
 
@@ -68,7 +70,7 @@ class World:
 
     async def begin(self, held: str = "") -> Operation:
         self.held, node = held, self.store.view.nodes.find(self.before.node_id)
-        planned = replacement.Plan(self.volume, BACKUP, node, self.volume.spec.name)
+        planned = replacement.ReplacementPlan(self.volume, BACKUP, node, self.volume.spec.name)
         op = await self.store.update(lambda tx: replacement.begin(tx, planned))
         await eventually(lambda: not held or held in self.done, f"{held} runs")
         return self.store.view.operations.find(op.id)
@@ -133,7 +135,7 @@ async def test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept(world: Wo
 async def test_the_former_node_of_a_volume_that_is_replaced_elsewhere_has_an_outdated_copy(world: World) -> None:
     other = world.store.view.nodes.find(world.before.replication.standby_node_id)
     op = await world.store.update(
-        lambda tx: replacement.begin(tx, replacement.Plan(world.volume, BACKUP, other, "data"))
+        lambda tx: replacement.begin(tx, replacement.ReplacementPlan(world.volume, BACKUP, other, "data"))
     )
     assert (await world.swarm.ended(op)).state is OperationState.COMPLETED
     moved = world.store.view.volumes.find(volume_id(other.id, "data"))

@@ -37,7 +37,7 @@ from pyswarm.common.types.synchronous import Roles, Stage, Synchronous
 from pyswarm.manager.cluster.overlaymap.entries import replicated_ports
 from pyswarm.manager.cluster.overlaymap.map import OverlayMap, withdraws
 from pyswarm.manager.consensus.state import Event
-from pyswarm.overlay.etcd.codec import Keys
+from pyswarm.overlay.etcd.codec import KeyLayout
 from pyswarm.overlay.etcd.model import EntryKey, OverlayState, ReplicatedPort, ServiceEntry
 from pyswarm.overlay.mesh.proxy import proxy_routes
 from pyswarm.overlay.proxy.words import is_plain_route
@@ -219,7 +219,7 @@ def test_release_0_3_leaves_out_each_service_of_a_name_with_a_protected_path() -
         world.services[name] = Service(id=name, endpoint=endpoint)
         followed.follow([Event("create", None, world.services[name])])
         entries = [
-            msgspec.json.decode(text, type=ServiceEntry) for text in Keys().flatten(followed.state).values()
+            msgspec.json.decode(text, type=ServiceEntry) for text in KeyLayout().flatten(followed.state).values()
         ]
         return {entry.service_id for entry in entries if Domain("!") in (entry.domains or ())}
 

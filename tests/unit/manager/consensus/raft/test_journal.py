@@ -12,13 +12,13 @@ from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo, encode_members
 from pyswarm.manager.consensus.raft.journal import RaftJournal
 from pyswarm.manager.consensus.raft.records import BLOCK_HEADER_BYTES, SEGMENT_HEADER_BYTES
-from pyswarm.manager.consensus.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage, open_storage
 from pyswarm.manager.consensus.raft.types import StorageFullError
 
 ME = (Member("me", "me:2377"),)
 
 
-def opened(folder: Path, disk: Disk | None = None, **settings: int) -> Storage:
+def opened(folder: Path, disk: Disk | None = None, **settings: int) -> RaftStorage:
     """Opens the data folder of node ``me``."""
     config = RaftConfig(str(folder), "me", "me:2377", **settings)
     return open_storage(config, ME, disk or Disk())
@@ -241,7 +241,7 @@ def test_membership_follows_the_log_when_entries_are_added_and_removed(tmp_path:
     storage.close()
 
 
-def snapshot_at(storage: Storage, index: int) -> SnapshotInfo:
+def snapshot_at(storage: RaftStorage, index: int) -> SnapshotInfo:
     snapshot = SnapshotInfo(index, storage.journal.term_at(index), storage.journal.config_at(index))
     storage.snapshots.save(snapshot, b"state up to %d" % index)
     storage.snapshots.adopt(snapshot)

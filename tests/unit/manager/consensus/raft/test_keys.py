@@ -9,25 +9,25 @@ from pyswarm.common.errors import SwarmLocked
 from pyswarm.manager.consensus.raft import Keyring, Member, RaftConfig, RaftStorageError, UnlockKeys
 from pyswarm.manager.consensus.raft.disk import Disk
 from pyswarm.manager.consensus.raft.entries import REGULAR, SnapshotInfo
-from pyswarm.manager.consensus.raft.storage import Storage, open_storage
+from pyswarm.manager.consensus.raft.storage import RaftStorage, open_storage
 
 ME = (Member("me", "me:2377"),)
 SECRET = b"correct horse battery staple"
 OLD, NEW = b"o" * 32, b"n" * 32
 
 
-def opened(folder: Path, given: UnlockKeys | None = None) -> Storage:
+def opened(folder: Path, given: UnlockKeys | None = None) -> RaftStorage:
     config = RaftConfig(str(folder), "me", "me:2377")
     return open_storage(config, ME, Disk(), keys=Keyring(folder, Disk(), given))
 
 
-def put(storage: Storage, *payloads: bytes) -> None:
+def put(storage: RaftStorage, *payloads: bytes) -> None:
     for payload in payloads:
         storage.journal.add(REGULAR + payload, storage.journal.last_index + 1, 1)
     storage.journal.sync()
 
 
-def snapshot(storage: Storage, state: bytes) -> None:
+def snapshot(storage: RaftStorage, state: bytes) -> None:
     """Takes a snapshot of everything in the log, as a node does."""
     at = SnapshotInfo(storage.journal.last_index, 1, ME)
     storage.snapshots.save(at, state)

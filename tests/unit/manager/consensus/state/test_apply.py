@@ -67,7 +67,7 @@ def test_a_large_snapshot_is_encoded_in_bounded_pieces() -> None:
     machine = Machine()
     machine.view.tables["service"].put(msgspec.structs.replace(service("s1", "web"), version=Version(index=1)))
     tasks = {f"t{i}": Task(id=f"t{i}", version=Version(index=1), reason="x" * 900) for i in range(1000)}
-    answers = [(f"r{i}", entry.Outcome("ok", i)) for i in range(1000)]
+    answers = [(f"r{i}", entry.TransactionOutcome("ok", i)) for i in range(1000)]
     services = {obj.id: obj for obj in machine.view.services.values()}
     pieces = list(entry.snapshot_pieces(9, {"service": services, "task": tasks, "node": {}}, answers))
     largest_object = max(len(entry.encode_object(task)) for task in tasks.values())

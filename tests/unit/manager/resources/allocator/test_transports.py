@@ -32,9 +32,9 @@ from pyswarm.manager.resources.allocator.attachments import AttachmentRequest, a
 from pyswarm.manager.resources.allocator.subnets import allocate_network
 from pyswarm.manager.resources.allocator.transports import choose_transport, refuse_older_host
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
-from pyswarm.overlay.etcd.codec import Keys, Mirror
+from pyswarm.overlay.etcd.codec import KeyLayout, Mirror
 from pyswarm.overlay.etcd.model import EndpointEntry, NetworkEntry, NodeEntry, OverlayState
 
 VXLAN, ROUTED, ENCRYPTED = NetworkTransport.VXLAN, NetworkTransport.ROUTED, NetworkTransport.ENCRYPTED
@@ -133,10 +133,10 @@ async def test_an_unable_node_gets_no_container(transport: NetworkTransport, nod
         networks=(TaskNetwork(network_id="n"),),
         status=TaskStatus(state=TaskState.PENDING),
     )
-    (rejection,) = why_task(task, Snapshot(ClusterLoad([node]), networks=[network(transport)])).rejections
+    (rejection,) = why_task(task, SchedulerSnapshot(ClusterLoad([node]), networks=[network(transport)])).rejections
     assert reason in rejection.hint
     able = replace(node, description=with_format(replace(node.description, wireguard_key="k"), 3))
-    assert not why_task(task, Snapshot(ClusterLoad([able]), networks=[network(transport)])).rejections
+    assert not why_task(task, SchedulerSnapshot(ClusterLoad([able]), networks=[network(transport)])).rejections
 
 
 def test_only_this_release_reads_the_entries_of_what_is_encrypted() -> None:
@@ -146,7 +146,7 @@ def test_only_this_release_reads_the_entries_of_what_is_encrypted() -> None:
         networks={"clear": clear, "safe": replace(clear, network_id="safe", transport=ENCRYPTED)},
         endpoints={(n, "t"): EndpointEntry("t", n, "10.1.0.2", "", "h1") for n in ("clear", "safe")},
     )
-    keys = Keys("")
+    keys = KeyLayout("")
     entries = keys.flatten(state)
     for key, value in entries.items():
         if b"clear" in key:

@@ -24,7 +24,7 @@ from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.domains import plan
 from pyswarm.manager.resources.domains.backoff import AcmeError, with_failure
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer, acme_server
-from pyswarm.manager.resources.domains.plan import Action, Wanted
+from pyswarm.manager.resources.domains.plan import CertificateAction, WantedCertificate
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "domain_certificate_v3.hex"
 NOW, HOUR, DAY = datetime(2026, 1, 1, tzinfo=UTC), timedelta(hours=1), timedelta(days=1)
@@ -42,7 +42,7 @@ def attempts(errors: list[AcmeError]) -> list[datetime]:
     record, times = RECORD, [NOW]
     for error in errors:
         record = with_failure(record, error, SERVER, times[-1])
-        times.append(plan.schedule(record, Wanted(server=SERVER), times[-1])[Action.ORDER])
+        times.append(plan.schedule(record, WantedCertificate(server=SERVER), times[-1])[CertificateAction.ORDER])
     return times
 
 
@@ -80,8 +80,10 @@ def test_waiting_for_a_proxy_does_not_lengthen_the_backoff_from_the_ca() -> None
 def test_retry_after_binds_retries_and_users(asked_s: float, kept: timedelta) -> None:
     record = with_failure(RECORD, AcmeError(AcmeStep.ORDER, "later", retry_after_s=asked_s), SERVER, NOW)
     for is_requested in (False, True):
-        due = plan.schedule(replace(record, is_renewal_requested=is_requested), Wanted(server=SERVER), NOW)
-        assert NOW + kept <= due[Action.ORDER] < NOW + kept + HOUR
+        due = plan.schedule(
+            replace(record, is_renewal_requested=is_requested), WantedCertificate(server=SERVER), NOW
+        )
+        assert NOW + kept <= due[CertificateAction.ORDER] < NOW + kept + HOUR
 
 
 @pytest.mark.parametrize(("suggested", "expected"), [(None, 60), (NOW + DAY, 1), (NOW + 400 * DAY, 81)])
@@ -90,21 +92,27 @@ def test_the_ca_may_move_the_renewal_but_not_to_the_end(suggested: datetime | No
 
 
 def test_without_consent_or_without_a_service_a_trusted_certificate_stays_until_it_expires() -> None:
-    assert plan.schedule(RECORD, Wanted(), NOW) == {Action.SIGN: ISSUED.not_after}
-    assert plan.schedule(RECORD, None, NOW) == {Action.DELETE: ISSUED.not_after}
-    assert plan.pruned(replace(RECORD, is_renewal_requested=True), Wanted(), NOW) == RECORD
+    assert plan.schedule(RECORD, WantedCertificate(), NOW) == {CertificateAction.SIGN: ISSUED.not_after}
+    assert plan.schedule(RECORD, None, NOW) == {CertificateAction.DELETE: ISSUED.not_after}
+    assert plan.pruned(replace(RECORD, is_renewal_requested=True), WantedCertificate(), NOW) == RECORD
 
 
 def test_an_order_is_given_up_after_a_day_or_with_its_directory() -> None:
     record = replace(RECORD, order=AcmeOrder(directory=SERVER.directory, created_at=NOW))
-    assert plan.pruned(record, Wanted(server=SERVER._replace(email="new@example.org")), NOW + DAY) == record
-    assert plan.pruned(record, Wanted(server=SERVER), NOW + DAY + HOUR) == RECORD
-    assert plan.pruned(record, Wanted(server=SERVER._replace(directory="https://127.0.0.2")), NOW) == RECORD
+    assert (
+        plan.pruned(record, WantedCertificate(server=SERVER._replace(email="new@example.org")), NOW + DAY)
+        == record
+    )
+    assert plan.pruned(record, WantedCertificate(server=SERVER), NOW + DAY + HOUR) == RECORD
+    assert (
+        plan.pruned(record, WantedCertificate(server=SERVER._replace(directory="https://127.0.0.2")), NOW)
+        == RECORD
+    )
 
 
 def test_an_order_outlives_its_service() -> None:
     record = DomainCertificate(id=NAME, order=AcmeOrder(directory=SERVER.directory, created_at=NOW))
-    assert plan.schedule(record, None, NOW) == {Action.DELETE: NOW + DAY}
+    assert plan.schedule(record, None, NOW) == {CertificateAction.DELETE: NOW + DAY}
 
 
 def test_an_interim_certificate_does_not_meet_a_request_to_retry() -> None:
@@ -115,15 +123,15 @@ def test_an_interim_certificate_does_not_meet_a_request_to_retry() -> None:
 
 def test_a_backoff_from_a_clock_that_was_ahead_is_forgotten() -> None:
     record = with_failure(RECORD, REFUSAL, SERVER, NOW + DAY)
-    assert plan.pruned(record, Wanted(server=SERVER), NOW + DAY - HOUR) == record
-    assert plan.pruned(record, Wanted(server=SERVER), NOW) == RECORD
+    assert plan.pruned(record, WantedCertificate(server=SERVER), NOW + DAY - HOUR) == record
+    assert plan.pruned(record, WantedCertificate(server=SERVER), NOW) == RECORD
 
 
 def test_a_clock_that_was_ahead_delays_no_renewal_and_keeps_no_order() -> None:
-    record, wanted = plan.with_issued(RECORD, ISSUED, NOW + 200 * DAY), Wanted(server=SERVER)
+    record, wanted = plan.with_issued(RECORD, ISSUED, NOW + 200 * DAY), WantedCertificate(server=SERVER)
     due = plan.schedule(record, wanted, NOW)
-    assert due[Action.ORDER] < ISSUED.not_after
-    assert due[Action.ASK_RENEWAL_INFO] <= NOW
+    assert due[CertificateAction.ORDER] < ISSUED.not_after
+    assert due[CertificateAction.ASK_RENEWAL_INFO] <= NOW
     order = AcmeOrder(directory=SERVER.directory, created_at=NOW + 200 * DAY)
     assert plan.pruned(replace(RECORD, order=order), wanted, NOW) == RECORD
 

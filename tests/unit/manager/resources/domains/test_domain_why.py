@@ -14,7 +14,7 @@ from pyswarm.common.types.domain_certificate import (
     DomainCertificate,
     SecretError,
 )
-from pyswarm.common.types.domain_status import DomainProblem, DomainState, Listener
+from pyswarm.common.types.domain_status import DomainProblem, DomainState, ListeningPort
 from pyswarm.manager.resources.domains.backoff import UNTRUSTED_SERVER
 from pyswarm.manager.resources.domains.issuers import LETS_ENCRYPT, AcmeServer
 from pyswarm.manager.resources.domains.tasks import reachable_ports, why_port
@@ -119,14 +119,14 @@ def test_the_end_of_an_own_certificate_is_announced() -> None:
     ("listeners", "hint"),
     [
         (
-            [Listener(8000, False), Listener(41_234, True)],
+            [ListeningPort(8000, False), ListeningPort(41_234, True)],
             "it listens on 8000: 'pyswarm service update --domain-port",
         ),
-        ([Listener(80, True), Listener(9000, False)], "have it listen on 0.0.0.0"),
-        ([Listener(41_234, True)], "it listens on no port"),
+        ([ListeningPort(80, True), ListeningPort(9000, False)], "have it listen on 0.0.0.0"),
+        ([ListeningPort(41_234, True)], "it listens on no port"),
     ],
 )
-def test_a_wrong_port_is_explained(listeners: list[Listener], hint: str) -> None:
+def test_a_wrong_port_is_explained(listeners: list[ListeningPort], hint: str) -> None:
     assert 80 not in reachable_ports(listeners)
     found = why_port(Task(id="t", service_name="shop", slot=1, domain_port=80), Domain("shop.test"), listeners)
     assert found.hint.startswith(hint)

@@ -3,9 +3,9 @@
 import pytest
 
 from pyswarm.common.types.zone import Zone
-from pyswarm.manager.resources.zones.plan import Plan, plan_changes
-from pyswarm.manager.resources.zones.protocol import Change, RecordSet
-from pyswarm.manager.resources.zones.wanted import Wanted
+from pyswarm.manager.resources.zones.plan import ZonePlan, plan_changes
+from pyswarm.manager.resources.zones.protocol import RecordChange, RecordSet
+from pyswarm.manager.resources.zones.wanted import WantedRecords
 
 ZONE = "example.org"
 APP, WILDCARD = f"app.{ZONE}", f"*.{ZONE}"
@@ -21,9 +21,11 @@ def proxied(name: str, record_type: str, *values: str) -> RecordSet:
     return RecordSet(name, record_type, values, 300, is_proxied=True)
 
 
-def plan_for(names: list[str], *records: RecordSet, created: tuple[str, ...] = ()) -> Plan:
+def plan_for(names: list[str], *records: RecordSet, created: tuple[str, ...] = ()) -> ZonePlan:
     zone = Zone(id=ZONE, name=ZONE, addrs=dict.fromkeys(created, HOSTS))
-    return plan_changes(zone, Wanted(frozenset(names), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records)
+    return plan_changes(
+        zone, WantedRecords(frozenset(names), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records
+    )
 
 
 @pytest.mark.parametrize("name", [APP, f"a.b.{ZONE}", f"*.{APP}"])
@@ -39,7 +41,7 @@ def test_a_name_under_a_proxied_wildcard_of_the_hosts_gets_proxied_records(
     name: str, records: list[RecordSet]
 ) -> None:
     plan = plan_for([name], *records)
-    assert (plan.changes, plan.conflicts) == ([Change(name, "A", (), HOSTS, is_proxied=True)], {})
+    assert (plan.changes, plan.conflicts) == ([RecordChange(name, "A", (), HOSTS, is_proxied=True)], {})
 
 
 @pytest.mark.parametrize(("record_type", "value"), [("A", ELSEWHERE), ("AAAA", "100::"), ("CNAME", TUNNEL)])
@@ -50,7 +52,7 @@ def test_a_name_that_a_proxied_wildcard_sends_elsewhere_is_left_alone(record_typ
 
 def test_a_name_that_the_proxied_wildcard_does_not_reach_gets_proxied_records() -> None:
     plan = plan_for([APP], proxied(WILDCARD, "CNAME", TUNNEL), plain(APP, "TXT", "verification"))
-    assert (plan.changes, plan.conflicts) == ([Change(APP, "A", (), HOSTS, is_proxied=True)], {})
+    assert (plan.changes, plan.conflicts) == ([RecordChange(APP, "A", (), HOSTS, is_proxied=True)], {})
 
 
 @pytest.mark.parametrize(
@@ -64,13 +66,13 @@ def test_a_name_that_the_proxied_wildcard_does_not_reach_gets_proxied_records() 
 )
 def test_other_wildcards_block_nothing(name: str, records: list[RecordSet]) -> None:
     plan = plan_for([name], *records)
-    assert (plan.changes, plan.conflicts) == ([Change(name, "A", (), HOSTS)], {})
+    assert (plan.changes, plan.conflicts) == ([RecordChange(name, "A", (), HOSTS)], {})
 
 
 @pytest.mark.parametrize("is_proxied", [False, True])
 def test_the_users_own_record_keeps_its_setting(is_proxied: bool) -> None:
     plan = plan_for([APP], proxied(WILDCARD, "CNAME", TUNNEL), RecordSet(APP, "A", (H1,), is_proxied=is_proxied))
-    assert (plan.changes, plan.bypassed_wildcards) == ([Change(APP, "A", (H1,), HOSTS, is_proxied)], {})
+    assert (plan.changes, plan.bypassed_wildcards) == ([RecordChange(APP, "A", (H1,), HOSTS, is_proxied)], {})
 
 
 def test_a_proxied_record_is_not_changed_for_its_ttl() -> None:
@@ -82,7 +84,7 @@ def test_the_swarms_unproxied_records_are_reported_and_no_example_for_new_names(
     records = [plain(name, "A", *HOSTS) for name in created]
     plan = plan_for([*created, f"new.{APP}"], proxied(WILDCARD, "A", H1), *records, created=created)
     assert plan.bypassed_wildcards == dict.fromkeys(created, WILDCARD)
-    assert plan.changes == [Change(f"new.{APP}", "A", (), HOSTS, is_proxied=True)]
+    assert plan.changes == [RecordChange(f"new.{APP}", "A", (), HOSTS, is_proxied=True)]
 
 
 def test_a_name_that_the_wildcard_never_reached_bypasses_nothing() -> None:
@@ -115,8 +117,8 @@ def test_the_alias_of_a_subtree_covers_only_the_names_below_it() -> None:
 @pytest.mark.parametrize(
     ("records", "changes"),
     [
-        ([plain(APP, "A", *HOSTS)], [Change(APP, "A", HOSTS, (H1,))]),
-        ([plain(APP, "A", H2, ELSEWHERE)], [Change(APP, "A", (H2, ELSEWHERE), (H1, ELSEWHERE))]),
+        ([plain(APP, "A", *HOSTS)], [RecordChange(APP, "A", HOSTS, (H1,))]),
+        ([plain(APP, "A", H2, ELSEWHERE)], [RecordChange(APP, "A", (H2, ELSEWHERE), (H1, ELSEWHERE))]),
         ([plain(APP, "A", ELSEWHERE)], []),
         ([plain(APP, "CNAME", TUNNEL)], []),
         ([], []),
@@ -124,8 +126,8 @@ def test_the_alias_of_a_subtree_covers_only_the_names_below_it() -> None:
     ids=["unchanged", "extended", "moved", "made an alias", "deleted"],
 )
 def test_an_unused_name_gets_its_addresses_back_unless_the_user_has_taken_it_away(
-    records: list[RecordSet], changes: list[Change]
+    records: list[RecordSet], changes: list[RecordChange]
 ) -> None:
     zone = Zone(id=ZONE, name=ZONE, addrs={APP: HOSTS}, originals={APP: (H1,)})
-    plan = plan_changes(zone, Wanted(frozenset(), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records)
+    plan = plan_changes(zone, WantedRecords(frozenset(), HOSTS, {}, frozenset(HOSTS), frozenset(HOSTS)), records)
     assert (plan.changes, plan.addrs) == (changes, {})

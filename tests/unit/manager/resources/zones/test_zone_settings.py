@@ -13,7 +13,7 @@ from pyswarm.common.types.domain_certificate import AcmeOrder, DomainCertificate
 from pyswarm.common.types.zone import Withdrawal, Zone, ZoneSpec
 from pyswarm.manager.consensus.state import entry
 from pyswarm.manager.resources.zones.credentials import read_credentials
-from pyswarm.manager.resources.zones.protocol import Credentials, Request
+from pyswarm.manager.resources.zones.protocol import ProviderCredentials, ZoneRequest
 from pyswarm.manager.resources.zones.settings import request_for
 
 NOW = timestamp(1_700_000_000)
@@ -34,7 +34,7 @@ ZONE = Zone(
 ORDERING = DomainCertificate(id="*.example.org", name="*.example.org", order=AcmeOrder(txt_value="abc"))
 
 
-def read(provider: str, server: str, content: str) -> Request:
+def read(provider: str, server: str, content: str) -> ZoneRequest:
     secret = Secret(id="s", spec=SecretSpec(name="dns", data=content.encode()))
     return request_for("example.org", ZoneSpec(provider, "s", server), secret)
 
@@ -81,7 +81,11 @@ def test_wrong_settings_are_refused(provider: str, server: str, content: str, sa
     ],
 )
 def test_a_token_or_key_is_read_however_it_was_saved(provider: str, content: str, encoding: str) -> None:
-    expected = Credentials(SECRET, "swarm", "hmac-sha256") if provider == "rfc2136" else Credentials(SECRET)
+    expected = (
+        ProviderCredentials(SECRET, "swarm", "hmac-sha256")
+        if provider == "rfc2136"
+        else ProviderCredentials(SECRET)
+    )
     assert read_credentials(provider, "dns", content.encode(encoding)) == expected
 
 

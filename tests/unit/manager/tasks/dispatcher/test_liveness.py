@@ -16,7 +16,7 @@ from pyswarm.common.types import (
 from pyswarm.manager.tasks.dispatcher.liveness import (
     RESTART_GRACE_S,
     Liveness,
-    Verdict,
+    LivenessVerdict,
     described,
     heartbeat_period_s,
     status_due,
@@ -34,10 +34,10 @@ WHOLE = NodeDescription(
 def test_a_node_is_suspect_after_three_missed_heartbeats() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=100.0, period_s=1.0)
-    assert liveness.verdicts(103.4) == {"a": Verdict.ALIVE}
-    assert liveness.verdicts(103.5) == {"a": Verdict.SUSPECT}
+    assert liveness.verdicts(103.4) == {"a": LivenessVerdict.ALIVE}
+    assert liveness.verdicts(103.5) == {"a": LivenessVerdict.SUSPECT}
     liveness.heard("a", now_s=103.6, period_s=1.0)
-    assert liveness.verdicts(106.0) == {"a": Verdict.ALIVE}
+    assert liveness.verdicts(106.0) == {"a": LivenessVerdict.ALIVE}
     liveness.forget("a")
     assert not liveness.verdicts(1000.0)
 
@@ -47,7 +47,13 @@ def test_a_pause_of_the_leader_does_not_count_as_silence() -> None:
     liveness.heard("a", now_s=0.0, period_s=1.0)
     liveness.postpone(10.0, now_s=11.0, period_s=1.0)
     times_s = (13.4, 13.5, 14.5, 24.9, 25.0)
-    verdicts = [Verdict.ALIVE, Verdict.UNDECIDED, Verdict.SUSPECT, Verdict.SUSPECT, Verdict.LOST]
+    verdicts = [
+        LivenessVerdict.ALIVE,
+        LivenessVerdict.UNDECIDED,
+        LivenessVerdict.SUSPECT,
+        LivenessVerdict.SUSPECT,
+        LivenessVerdict.LOST,
+    ]
     assert [liveness.verdict("a", at_s) for at_s in times_s] == verdicts
 
 
@@ -55,9 +61,9 @@ def test_the_time_for_which_a_node_waits_for_the_leader_does_not_count_as_silenc
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", now_s=0.0, period_s=1.0)
     liveness.called("a")
-    assert liveness.verdict("a", 5.0) is Verdict.ALIVE
+    assert liveness.verdict("a", 5.0) is LivenessVerdict.ALIVE
     liveness.replied("a", 5.0)
-    assert [liveness.verdict("a", at_s) for at_s in (8.4, 8.5)] == [Verdict.ALIVE, Verdict.SUSPECT]
+    assert [liveness.verdict("a", at_s) for at_s in (8.4, 8.5)] == [LivenessVerdict.ALIVE, LivenessVerdict.SUSPECT]
 
 
 @pytest.mark.parametrize(("nodes", "period_s"), [(1, 1.0), (200, 1.0), (400, 2.0), (1000, 5.0)])
@@ -68,43 +74,43 @@ def test_the_period_grows_with_the_cluster(nodes: int, period_s: float) -> None:
 @pytest.mark.parametrize(
     ("state", "verdict", "present", "written"),
     [
-        (NodeState.READY, Verdict.LOST, False, NodeState.DOWN),
-        (NodeState.UNKNOWN, Verdict.LOST, False, NodeState.DOWN),
-        (NodeState.DOWN, Verdict.LOST, False, None),
-        (NodeState.DOWN, Verdict.ALIVE, True, NodeState.READY),
-        (NodeState.UNKNOWN, Verdict.ALIVE, True, NodeState.READY),
-        (NodeState.READY, Verdict.ALIVE, True, None),
-        (NodeState.READY, Verdict.ALIVE, False, None),
-        (NodeState.READY, Verdict.SUSPECT, True, NodeState.DISCONNECTED),
-        (NodeState.READY, Verdict.EXITED, False, NodeState.DISCONNECTED),
-        (NodeState.DOWN, Verdict.SUSPECT, True, None),
-        (NodeState.READY, Verdict.UNDECIDED, True, None),
-        (NodeState.DISCONNECTED, Verdict.UNDECIDED, True, None),
+        (NodeState.READY, LivenessVerdict.LOST, False, NodeState.DOWN),
+        (NodeState.UNKNOWN, LivenessVerdict.LOST, False, NodeState.DOWN),
+        (NodeState.DOWN, LivenessVerdict.LOST, False, None),
+        (NodeState.DOWN, LivenessVerdict.ALIVE, True, NodeState.READY),
+        (NodeState.UNKNOWN, LivenessVerdict.ALIVE, True, NodeState.READY),
+        (NodeState.READY, LivenessVerdict.ALIVE, True, None),
+        (NodeState.READY, LivenessVerdict.ALIVE, False, None),
+        (NodeState.READY, LivenessVerdict.SUSPECT, True, NodeState.DISCONNECTED),
+        (NodeState.READY, LivenessVerdict.EXITED, False, NodeState.DISCONNECTED),
+        (NodeState.DOWN, LivenessVerdict.SUSPECT, True, None),
+        (NodeState.READY, LivenessVerdict.UNDECIDED, True, None),
+        (NodeState.DISCONNECTED, LivenessVerdict.UNDECIDED, True, None),
     ],
 )
 def test_the_state_of_a_node_follows_its_heartbeats(
-    state: NodeState, verdict: Verdict, present: bool, written: NodeState | None
+    state: NodeState, verdict: LivenessVerdict, present: bool, written: NodeState | None
 ) -> None:
     due = status_due(Node(id="a", status=NodeStatus(state=state)), NOW, verdict, present=present)
     assert (due and due.state) == written
-    assert due is None or (due.since, due.is_suspect) == (NOW, verdict is Verdict.SUSPECT)
+    assert due is None or (due.since, due.is_suspect) == (NOW, verdict is LivenessVerdict.SUSPECT)
 
 
 def test_a_node_that_closed_its_connection_is_waited_for() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", 0.0, 1.0)
     liveness.hung_up("a", 1.0)
-    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S - 0.1) is Verdict.EXITED
-    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S) is Verdict.LOST
+    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S - 0.1) is LivenessVerdict.EXITED
+    assert liveness.verdict("a", 1.0 + RESTART_GRACE_S) is LivenessVerdict.LOST
     liveness.heard("a", 5.0, 1.0)
-    assert liveness.verdict("a", 5.0) is Verdict.ALIVE
+    assert liveness.verdict("a", 5.0) is LivenessVerdict.ALIVE
 
 
 def test_a_connection_that_ends_after_a_silence_is_no_sign_of_a_restart() -> None:
     liveness = Liveness(jitter_s=0.5)
     liveness.heard("a", 0.0, 1.0)
     liveness.hung_up("a", 3.0)
-    assert liveness.verdict("a", 3.5) is Verdict.SUSPECT
+    assert liveness.verdict("a", 3.5) is LivenessVerdict.SUSPECT
 
 
 def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
@@ -117,7 +123,7 @@ def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
         state=NodeState.DOWN, message="cannot connect", addr="192.0.2.1", since=LATER, engineless=True
     )
     assert node.status == lost
-    assert status_due(node, LATER, Verdict.ALIVE, present=True) is None
+    assert status_due(node, LATER, LivenessVerdict.ALIVE, present=True) is None
     # The node's daemon was restarted, and counts from the start.
     assert described(node, away, LATER).status == lost
     assert described(node, WHOLE, LATER).status == NodeStatus(state=NodeState.READY, addr="192.0.2.1", since=LATER)
@@ -126,7 +132,7 @@ def test_a_node_is_down_while_its_engine_counts_as_lost() -> None:
 def test_a_node_without_engine_that_falls_silent_too_is_marked_as_away() -> None:
     node = Node(id="a", status=NodeStatus(state=NodeState.DOWN, since=NOW, engineless=True))
     assert not node.status.is_away
-    due = status_due(node, LATER, Verdict.LOST, present=False)
+    due = status_due(node, LATER, LivenessVerdict.LOST, present=False)
     assert due is not None
     assert (due.is_away, due.since) == (True, NOW)
 

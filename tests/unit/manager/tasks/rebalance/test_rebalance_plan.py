@@ -24,7 +24,7 @@ from pyswarm.common.types.rebalance import TaskMove
 from pyswarm.common.types.service import PlacementPreference, SpreadOver
 from pyswarm.manager.tasks.rebalance.plan import plan_moves
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 
 ZONES = {"n0": "a", "n1": "a", "n2": "b", "n3": "c"}
 MEMORY_BYTES = 3
@@ -61,7 +61,7 @@ def swarms(*services: str) -> st.SearchStrategy[list[Task]]:
 
 def planned(tasks: list[Task]) -> list[TaskMove]:
     movable = [task for task in tasks if task.service_id != "data"]
-    return list(filter(None, plan_moves(movable, Snapshot(ClusterLoad(NODES, tasks)))))
+    return list(filter(None, plan_moves(movable, SchedulerSnapshot(ClusterLoad(NODES, tasks)))))
 
 
 def after(tasks: list[Task], *moves: TaskMove) -> list[Task]:

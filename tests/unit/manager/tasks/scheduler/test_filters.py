@@ -35,7 +35,7 @@ from pyswarm.common.types.cluster import Policy
 from pyswarm.common.types.node import DiscreteGenericResource, NamedGenericResource
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 
@@ -63,7 +63,7 @@ def task(task_id: str = "t", node_id: str = "", state: str = "pending", **spec: 
 
 
 def outcome(nodes: list[Node], *tasks: Task, policy: Policy | None = None) -> list[str]:
-    snapshot = Snapshot(ClusterLoad(nodes), policy or Policy())
+    snapshot = SchedulerSnapshot(ClusterLoad(nodes), policy or Policy())
     return [p.node_id or p.err for p in planned(tasks, snapshot)]
 
 
@@ -153,13 +153,13 @@ def test_a_node_takes_at_most_the_maximum_of_a_services_tasks() -> None:
 def test_counted_resources_are_reserved_until_the_task_ended() -> None:
     cluster = ClusterLoad([node("n1", resources=Resources(generic_resources=(discrete("ssd", 3),)))])
     wanted = [task(f"t{n}", resources=needing(discrete("ssd", 2))) for n in range(2)]
-    first, second = planned(wanted, Snapshot(cluster))
+    first, second = planned(wanted, SchedulerSnapshot(cluster))
     assert (first.node_id, first.claimed) == ("n1", (discrete("ssd", 2),))
     assert second.err == "no suitable node (insufficient resources on 1 node)"
     running = replace(wanted[0], node_id="n1", generic_resources=first.claimed)
     ran = replace(running, status=TaskStatus(state=TaskState.FAILED))
     cluster.observe_task(running, ran)
-    assert next(planned(wanted[1:], Snapshot(cluster))).node_id == "n1"
+    assert next(planned(wanted[1:], SchedulerSnapshot(cluster))).node_id == "n1"
 
 
 def test_named_resources_are_handed_out_by_name() -> None:
@@ -167,7 +167,7 @@ def test_named_resources_are_handed_out_by_name() -> None:
     cluster = ClusterLoad([node("n1", resources=Resources(generic_resources=gpus))])
     wanted = [task(f"t{n}", resources=needing(discrete("gpu", n))) for n in (2, 1, 1)]
     wanted = [replace(t, id=f"{n}") for n, t in enumerate(wanted)]
-    plan = list(planned(wanted, Snapshot(cluster)))
+    plan = list(planned(wanted, SchedulerSnapshot(cluster)))
     assert [p.claimed for p in plan[:2]] == [
         (named("gpu", "GPU-1"), named("gpu", "GPU-2")),
         (named("gpu", "GPU-3"),),
@@ -184,7 +184,7 @@ def test_a_named_resource_can_be_asked_for() -> None:
         task("t3", resources=needing(named("gpu", "GPU-3"))),
         task("t4", resources=needing(named("gpu", "GPU-9"))),
     ]
-    first, second, third, fourth = planned(wanted, Snapshot(cluster))
+    first, second, third, fourth = planned(wanted, SchedulerSnapshot(cluster))
     assert first.claimed == (named("gpu", "GPU-2"), named("gpu", "GPU-1"))
     assert second.err == "no suitable node (insufficient resources on 1 node)", "another task has it"
     assert third.claimed == (named("gpu", "GPU-3"),)
@@ -201,7 +201,7 @@ def test_the_present_policy_decides() -> None:
     assert outcome(nodes, wanted, policy=Policy(allowed=())) == [
         "no suitable node (not allowed by the swarm's policy on 2 nodes)"
     ]
-    snapshot = Snapshot(ClusterLoad(nodes))
+    snapshot = SchedulerSnapshot(ClusterLoad(nodes))
     assert next(planned([wanted], snapshot)).node_id == "n1"
     snapshot.unplace(wanted, "n1")
     assert snapshot.use_policy(limited)
@@ -240,14 +240,14 @@ class Data(VolumeIndex):
 )
 def test_a_task_is_placed_on_the_node_with_its_data(data: Data, expected: str) -> None:
     nodes = [node("n1"), node("n2")]
-    snapshot = Snapshot(ClusterLoad(nodes), volumes=data)
+    snapshot = SchedulerSnapshot(ClusterLoad(nodes), volumes=data)
     (placement,) = planned([task()], snapshot)
     assert (placement.node_id or placement.err).startswith(expected.removesuffix("; "))
 
 
 def test_an_unclaimed_volume_on_an_unfit_node_attracts_no_task() -> None:
     nodes = [node("n1"), node("n2", engine_error="gone"), node("n3", engine_error="gone")]
-    snapshot = Snapshot(ClusterLoad(nodes), volumes=Data(kept=("n3", "n2")))
+    snapshot = SchedulerSnapshot(ClusterLoad(nodes), volumes=Data(kept=("n3", "n2")))
     assert [p.node_id for p in planned([task("t1"), task("t2")], snapshot)] == ["n1", "n1"]
     snapshot.cluster.observe_node("n3", node("n3"))
     assert [p.node_id for p in planned([task("t3")], snapshot)] == ["n3"]
@@ -255,7 +255,7 @@ def test_an_unclaimed_volume_on_an_unfit_node_attracts_no_task() -> None:
 
 def test_the_error_says_that_the_node_with_the_data_is_full() -> None:
     volumes = Data(("n1",), reason="the data of volume db (slot 1) is on n1")
-    snapshot = Snapshot(ClusterLoad([node("n1"), node("n2")]), volumes=volumes)
+    snapshot = SchedulerSnapshot(ClusterLoad([node("n1"), node("n2")]), volumes=volumes)
     (placement,) = planned([task(resources=needing(memory_bytes=1))], snapshot)
     assert placement.err == (
         "no suitable node (the data of volume db (slot 1) is on n1; insufficient resources on 1 node)"
@@ -264,7 +264,7 @@ def test_the_error_says_that_the_node_with_the_data_is_full() -> None:
 
 def test_a_preassigned_task_is_confirmed_or_gets_an_error() -> None:
     cluster = ClusterLoad([node("n1"), node("n2", engine_error="gone")])
-    snapshot = Snapshot(cluster)
+    snapshot = SchedulerSnapshot(cluster)
     assert cluster.loads["n1"].tasks == 0
     tasks = [replace(task(f"t{n}", node_id=f"n{n}"), slot=0) for n in (1, 2, 3)]
     placed = [p.node_id or p.err for p in planned(tasks, snapshot)]
@@ -274,7 +274,7 @@ def test_a_preassigned_task_is_confirmed_or_gets_an_error() -> None:
 
 def test_placements_that_are_taken_back_leave_no_trace() -> None:
     cluster = ClusterLoad([node("n1"), node("n2")])
-    snapshot = Snapshot(cluster)
+    snapshot = SchedulerSnapshot(cluster)
     tasks = [task(f"t{n}") for n in range(4)]
     tried = list(planned(tasks, snapshot))
     for placement in tried:
@@ -285,6 +285,6 @@ def test_placements_that_are_taken_back_leave_no_trace() -> None:
 
 def test_a_placement_says_why_that_node() -> None:
     cluster = ClusterLoad([node("n1"), node("n2", engine_error="gone")], [task("old", "n1", "running")])
-    (placement,) = planned([task()], Snapshot(cluster))
+    (placement,) = planned([task()], SchedulerSnapshot(cluster))
     assert placement.why == "1 of 2 nodes fit (Docker Engine not available on 1 node)"
     assert placement.detail == "it had 1 task of the service and 1 task in all"

@@ -31,7 +31,7 @@ from pyswarm.manager.tasks.scheduler import index
 from pyswarm.manager.tasks.scheduler.choose import IndexChooser
 from pyswarm.manager.tasks.scheduler.filters import NodeFilters
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import requirements_of
 
 NOW_S = 1_700_000_000.0
@@ -78,7 +78,7 @@ class IndexMachine(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         self.cluster = ClusterLoad([node(f"n{n}", ZONES[n % 4]) for n in range(5)])
-        self.snapshot = Snapshot(self.cluster)
+        self.snapshot = SchedulerSnapshot(self.cluster)
         self.placed: dict[str, Task] = {}
         self.number = 0
 
@@ -192,7 +192,7 @@ def test_an_outdated_order_looks_at_every_node_again() -> None:
 
 def test_services_with_few_tasks_share_one_order() -> None:
     cluster = ClusterLoad([node(f"n{n}") for n in range(3)])
-    snapshot = Snapshot(cluster)
+    snapshot = SchedulerSnapshot(cluster)
     tasks = [Task(id=f"t{n}", service_id=f"s{n}", status=TaskStatus(state=TaskState.PENDING)) for n in range(500)]
     assert len(list(planned(tasks, snapshot))) == 500
     assert Counter(load.tasks for load in cluster.loads.values()) == {167: 2, 166: 1}
@@ -232,7 +232,7 @@ def test_the_tree_makes_branches_even_level_by_level(
         for n in range(tasks)
     ]
     filters = NodeFilters(requirements_of(waiting[0]), Policy())
-    plan = planned(waiting, Snapshot(cluster))
+    plan = planned(waiting, SchedulerSnapshot(cluster))
     for task in waiting:
         loads = list(cluster.loads.values())
         expected = _by_levels(loads, levels, filters)
@@ -268,7 +268,7 @@ def test_the_first_task_of_a_service_goes_where_the_tree_would_send_it() -> None
     )
     preferences = (PlacementPreference(spread=SpreadOver(spread_descriptor="node.labels.zone")),)
     spec = TaskSpec(placement=Placement(preferences=preferences))
-    snapshot = Snapshot(cluster)
+    snapshot = SchedulerSnapshot(cluster)
 
     def where(task_id: str) -> str:
         task = Task(id=task_id, service_id="s", spec=spec, status=TaskStatus(state=TaskState.PENDING))

@@ -32,7 +32,7 @@ from pyswarm.common.types.service import SpreadOver
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.choose import Chooser, SpreadChooser
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot, is_waiting, plan_placements
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, is_waiting, plan_placements
 
 NOW_S = 1_700_000_000.0
 PLAIN = TaskSpec()
@@ -67,7 +67,7 @@ def needing(memory_bytes: int) -> TaskSpec:
 
 
 def place(tasks: list[Task], cluster: ClusterLoad) -> list[str]:
-    return [p.node_id or p.err for p in planned(tasks, Snapshot(cluster))]
+    return [p.node_id or p.err for p in planned(tasks, SchedulerSnapshot(cluster))]
 
 
 def test_the_node_with_the_fewest_tasks_is_chosen() -> None:
@@ -146,7 +146,7 @@ def test_planning_can_be_interrupted_after_each_waiting_task(monkeypatch: pytest
     tasks = [replace(waiting(str(n), spec=spec), status=status) for n in range(20)]
     tasks.append(replace(waiting("g", spec=spec), node_id="n1", status=status))
     tasks.append(replace(tasks[0], id="new", status=TaskStatus(state=TaskState.PENDING)))
-    snapshot = Snapshot(ClusterLoad([node("n1", memory_bytes=6)]), volumes=volumes)
+    snapshot = SchedulerSnapshot(ClusterLoad([node("n1", memory_bytes=6)]), volumes=volumes)
     found = []
     before = 0
     for placement in plan_placements(tasks, snapshot, NOW_S):
@@ -227,7 +227,7 @@ def test_nothing_is_overbooked_and_equal_nodes_stay_even(
         name = f"s{service}"
         tasks = [waiting(f"t{number + i}", name, specs[need]) for i in range(count)]
         number += count
-        placements = list(planned(tasks, Snapshot(cluster)))
+        placements = list(planned(tasks, SchedulerSnapshot(cluster)))
         assert len(placements) == count
         for placement in placements:
             if placement.node_id:
@@ -250,12 +250,12 @@ def test_a_host_port_is_given_to_one_task_on_each_node() -> None:
     cluster.observe_task(None, stopping)
     tasks = [replace(waiting(f"t{n}"), ports=(port,)) for n in range(3)]
     free = replace(port, published_port=0)
-    placed = list(planned([*tasks, replace(waiting("any"), ports=(free,))], Snapshot(cluster)))
+    placed = list(planned([*tasks, replace(waiting("any"), ports=(free,))], SchedulerSnapshot(cluster)))
     assert [p.node_id for p in placed[:2]] == ["n3", "n4"]
     assert placed[2].err == "no suitable node (host-mode port already in use on 4 nodes)"
     assert placed[3].node_id in ("n1", "n2"), "a port the engine chooses is in nobody's way"
     cluster.observe_task(stopping, replace(stopping, status=TaskStatus(state=TaskState.SHUTDOWN)))
-    again = list(planned([tasks[2]], Snapshot(cluster)))
+    again = list(planned([tasks[2]], SchedulerSnapshot(cluster)))
     assert [p.node_id for p in again] == ["n2"]
     udp = replace(waiting("udp"), ports=(replace(port, protocol="udp"),))
-    assert next(iter(planned([udp], Snapshot(cluster)))).node_id
+    assert next(iter(planned([udp], SchedulerSnapshot(cluster)))).node_id

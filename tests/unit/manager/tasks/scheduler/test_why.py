@@ -31,7 +31,7 @@ from pyswarm.common.types import (
 from pyswarm.common.types.cluster import Policy
 from pyswarm.manager.resources.volume_records.index import VolumeIndex
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
-from pyswarm.manager.tasks.scheduler.plan import Snapshot
+from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.why import waits, why_task
 
 GIB = 1 << 30
@@ -53,7 +53,7 @@ def task(state: str = "pending", **spec: Any) -> Task:
 
 
 def ask(wanted: Task, *nodes: Node, tasks: tuple[Task, ...] = (), policy: Policy | None = None) -> TaskDiagnosis:
-    return why_task(wanted, Snapshot(ClusterLoad(nodes, tasks), policy or Policy()))
+    return why_task(wanted, SchedulerSnapshot(ClusterLoad(nodes, tasks), policy or Policy()))
 
 
 def needing(**reserved: Any) -> ResourceRequirements:
@@ -190,7 +190,7 @@ def test_why_names_the_node_with_the_data_of_a_volume() -> None:
         def reason(self, task: Task, find: object) -> str:
             return "the data of volume db (slot 3) is on h3, which is down"
 
-    snapshot = Snapshot(ClusterLoad([node("h1"), node("h3", state="down")]), volumes=Data())
+    snapshot = SchedulerSnapshot(ClusterLoad([node("h1"), node("h3", state="down")]), volumes=Data())
     why = why_task(task(), snapshot)
     assert why.text == "the data of volume db (slot 3) is on h3, which is down"
     assert {r.filter: r.hint for r in why.rejections}["volumes"] == "the data is on h3 (down)"
@@ -228,5 +228,5 @@ def test_a_task_that_the_user_does_not_see_is_not_named_as_the_holder_of_a_port(
     ports = (PortConfig(target_port=80, published_port=80, publish_mode="host"),)
     host = Node(id="n", description=NodeDescription(hostname="h1"), status=NodeStatus(state=NodeState.READY))
     holder = replace(task("running"), id="other", service_id="other", node_id="n", ports=ports)
-    why = why_task(replace(task(), ports=ports), Snapshot(ClusterLoad([host], [holder]), visible=()))
+    why = why_task(replace(task(), ports=ports), SchedulerSnapshot(ClusterLoad([host], [holder]), visible=()))
     assert [rejection.hint for rejection in why.rejections] == ["another stack has 80/tcp on h1"]

@@ -18,7 +18,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, BackupResult, BackupState, Snapshot, Survey
+from pyswarm.common.types.backup import Backup, BackupResult, BackupState, ResticSnapshot, Survey
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import VolumeSpace
@@ -28,7 +28,7 @@ from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 from pyswarm.manager.monitoring.status.volumes import copy_problems
 from pyswarm.manager.volume_data.backups import defaults, retention
-from pyswarm.manager.volume_data.backups.due import Plan, Start, Surveyed, plan_backups
+from pyswarm.manager.volume_data.backups.due import BackupPlan, Start, Surveyed, plan_backups
 from pyswarm.manager.volume_data.backups.eviction import evicted_backups
 
 NOW, MINUTE, GB = datetime(2026, 3, 18, 20, tzinfo=UTC), timedelta(minutes=1), 10**9
@@ -36,7 +36,7 @@ CLUSTER = Cluster(id="c", spec=ClusterSpec(pyswarm=ClusterExtras(volume_backup_e
 CLAIM = VolumeClaim(service_id="s", service_name="db", slot=1)
 VOLUME = Volume(id="v", uid="u", node_id="h1", spec=VolumeSpec(name="data"), claims=(CLAIM,), has_data=True)
 SAME, CHANGED = Survey(size_bytes=GB, fingerprint="same"), Survey(size_bytes=GB, fingerprint="changed")
-SNAPSHOT = Snapshot(id="0" * 64, size_bytes=GB)
+SNAPSHOT = ResticSnapshot(id="0" * 64, size_bytes=GB)
 
 
 def node(name: str, free_bytes: int = 100 * GB, down_minutes: int | None = None, reads: int = 4) -> Node:
@@ -60,7 +60,7 @@ def view_of(*objects: Stored) -> LiveView:
     return view
 
 
-def plan(*objects: Stored, survey: Survey | None = None) -> Plan:
+def plan(*objects: Stored, survey: Survey | None = None) -> BackupPlan:
     return plan_backups(view_of(*objects), NOW, {"v": Surveyed(NOW, survey)} if survey else {})
 
 
@@ -71,7 +71,7 @@ def problems(*objects: Stored) -> list[tuple[str, tuple[str, ...]]]:
 def test_a_volume_is_surveyed_and_then_backed_up() -> None:
     assert (plan().surveys, plan().starts) == ({"h1": [VOLUME]}, {})
     assert plan(survey=SAME).starts == {"h1": Start(VOLUME, SAME)}
-    assert plan(backup(59)) == Plan(next_at=NOW + MINUTE)
+    assert plan(backup(59)) == BackupPlan(next_at=NOW + MINUTE)
     assert plan(replace(VOLUME, claims=()), backup(60)).surveys
 
 
@@ -89,13 +89,13 @@ def test_a_volume_is_surveyed_and_then_backed_up() -> None:
     ],
 )
 def test_what_the_default_leaves_alone(change: Stored) -> None:
-    assert plan(change) == Plan()
+    assert plan(change) == BackupPlan()
 
 
 def test_an_unchanged_volume_is_skipped_and_counts_as_fresh() -> None:
     fresh = backup(600, unchanged_at=NOW)
-    assert plan(backup(600), survey=SAME) == Plan(updates=[fresh])
-    assert plan(fresh, survey=SAME) == Plan(next_at=NOW + 60 * MINUTE)
+    assert plan(backup(600), survey=SAME) == BackupPlan(updates=[fresh])
+    assert plan(fresh, survey=SAME) == BackupPlan(next_at=NOW + 60 * MINUTE)
     assert (len(problems(backup(600))), problems(fresh)) == (1, [])
     assert plan(backup(600), survey=CHANGED).starts
     assert plan(backup(600, fingerprint=""), survey=Survey()).starts
@@ -135,7 +135,7 @@ def test_a_backup_in_the_wrong_place_is_replaced_at_once(
 
 def test_a_volume_without_a_schedule_does_not_stay_alone_with_its_backups() -> None:
     manual = backup(5, "h1", is_scheduled=False, is_default=False)
-    assert plan(Cluster(id="c"), manual) == Plan(surveys={"h1": [VOLUME]})
+    assert plan(Cluster(id="c"), manual) == BackupPlan(surveys={"h1": [VOLUME]})
     assert plan(Cluster(id="c"), manual, survey=SAME).starts == {"h1": Start(VOLUME, size_bytes=GB)}
     assert not plan(Cluster(id="c"), manual, backup(1, is_default=False), survey=SAME).starts
 
@@ -178,8 +178,8 @@ def test_pauses_grow_once_and_then_end() -> None:
 )
 def test_no_backup_begins_that_cannot_end(size_bytes: int, nodes: list[Node], obstacle: Obstacle) -> None:
     survey, marked = Survey(size_bytes=size_bytes), replace(VOLUME, unprotected=obstacle)
-    assert plan(*nodes, survey=survey) == Plan(updates=[marked])
-    assert plan(*nodes, marked, survey=survey) == Plan()
+    assert plan(*nodes, survey=survey) == BackupPlan(updates=[marked])
+    assert plan(*nodes, marked, survey=survey) == BackupPlan()
     assert [title for title, _ in problems(marked)] == ["Volume data on h1 is unprotected"]
     assert plan(marked, survey=SAME).updates == [VOLUME]
     assert problems(replace(marked, settings=VolumeSettings(backups_off=True))) == []

@@ -24,7 +24,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, Snapshot, Survey
+from pyswarm.common.types.backup import Backup, ResticSnapshot, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import VolumeSpace
@@ -32,7 +32,7 @@ from pyswarm.common.types.volume import ExceededPause, Obstacle, Replacement, Vo
 from pyswarm.manager.consensus.state.entry import Stored, decode_object, kind_of
 from pyswarm.manager.consensus.state.view import LiveView
 from pyswarm.manager.resources.volume_records.groups import Groups
-from pyswarm.manager.volume_data.backups.due import Plan, SetStart, Surveyed, plan_backups
+from pyswarm.manager.volume_data.backups.due import BackupPlan, SetStart, Surveyed, plan_backups
 from pyswarm.manager.volume_data.backups.eviction import evicted_backups
 from pyswarm.manager.volume_data.backups.metrics import backup_metrics
 from pyswarm.manager.volume_data.backups.retention import expired_backups
@@ -58,7 +58,7 @@ def backup(name: str, hours: float, holder: str = "h2", **together: int) -> Back
     """Made so many hours ago, in a set with the backups of those ages."""
     return Backup(
         f"{name}{hours}",
-        Snapshot(id="0" * 64),
+        ResticSnapshot(id="0" * 64),
         repository=Repository(node_id=holder, volume_id=name),
         started_at=NOW - hours * HOUR,
         is_scheduled=True,
@@ -79,7 +79,7 @@ def view_of(*objects: Stored) -> LiveView:
     return view
 
 
-def plan(*objects: Stored, same: tuple[str, ...] = (), makes_sets: bool = True) -> Plan:
+def plan(*objects: Stored, same: tuple[str, ...] = (), makes_sets: bool = True) -> BackupPlan:
     view = view_of(*objects)
     surveys = {
         each.id: Surveyed(NOW, Survey(size_bytes=GB, fingerprint="same" if each.id in same else "other"))
@@ -88,7 +88,7 @@ def plan(*objects: Stored, same: tuple[str, ...] = (), makes_sets: bool = True) 
     return plan_backups(view, NOW, surveys, makes_sets=makes_sets)
 
 
-def begun(found: Plan) -> tuple[str, float] | None:
+def begun(found: BackupPlan) -> tuple[str, float] | None:
     """The members, with those that need no backup in brackets, and the limit of the pause."""
     start = found.starts.get("h1")
     if not isinstance(start, SetStart):

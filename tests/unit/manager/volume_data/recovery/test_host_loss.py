@@ -22,12 +22,12 @@ from pyswarm.common.types.service import (
 )
 from pyswarm.manager.access.users import view_for
 from pyswarm.manager.consensus.state import Stored, View
-from pyswarm.manager.volume_data.recovery.host_loss import Facts, LossPlanner
+from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
 from pyswarm.manager.volume_data.recovery.loss_wording import advice_for, described, service_advice, visible_part
 
 DB, WEB = service("db", "data"), service("web")
 DOWN = node("h1", is_down=True)
-NOTHING = Facts()
+NOTHING = HostLossFacts()
 CUT_OFF = f", and all written since {ago(60):%Y-%m-%d %H:%M} UTC if the host is only cut off"
 
 
@@ -35,12 +35,12 @@ def swarm(*objects: Stored) -> View:
     return view_of(*map(node, ("h1", "h2", "h3")), *objects)
 
 
-def plan_of(*objects: Stored, facts: Facts = NOTHING) -> HostLossPlan:
+def plan_of(*objects: Stored, facts: HostLossFacts = NOTHING) -> HostLossPlan:
     view = swarm(*objects)
     return described(view, LossPlanner(view, NOW, facts).plan("h1"))
 
 
-def texts(*objects: Stored, facts: Facts = NOTHING) -> dict[str, str]:
+def texts(*objects: Stored, facts: HostLossFacts = NOTHING) -> dict[str, str]:
     return {each.name: each.text for each in plan_of(*objects, facts=facts).services}
 
 
@@ -157,7 +157,7 @@ def test_an_image_in_a_store_is_promised_only_once_it_was_seen_there() -> None:
     objects, images = (*running(web, "h1"), cluster), (NodeImage(key="key"),)
     up, down = replace(node("h1"), images=images), replace(DOWN, images=images)
     assert not plan_of(*objects, up).is_survivable
-    assert plan_of(*objects, up, facts=Facts(stored_images=frozenset({"key"}))).is_survivable
+    assert plan_of(*objects, up, facts=HostLossFacts(stored_images=frozenset({"key"}))).is_survivable
     assert plan_of(*objects, down).is_survivable
 
 
@@ -170,9 +170,9 @@ def test_the_volume_of_a_global_service_is_not_moved() -> None:
 
 def test_a_host_path_has_to_exist_on_the_new_host() -> None:
     tasks, lacking = running(service("web", "/srv/www"), "h1"), frozenset({"/srv/www"})
-    found = texts(*tasks, facts=Facts(missing_paths={"h2": lacking}))
+    found = texts(*tasks, facts=HostLossFacts(missing_paths={"h2": lacking}))
     assert found == {"web": "continues on h3 by itself; the files in /srv/www stay behind"}
-    found = texts(*tasks, facts=Facts(missing_paths={"h2": lacking, "h3": lacking}))
+    found = texts(*tasks, facts=HostLossFacts(missing_paths={"h2": lacking, "h3": lacking}))
     assert found["web"].startswith("cannot continue: h2 lacks /srv/www")
 
 
@@ -185,7 +185,7 @@ def test_a_device_has_to_exist_on_the_new_host() -> None:
     allowing = Cluster(id="c")
     settings = replace(allowing.spec.pyswarm, policy=replace(allowing.spec.pyswarm.policy, allowed=("device",)))
     allowing = replace(allowing, spec=replace(allowing.spec, pyswarm=settings))
-    facts = Facts(missing_paths=dict.fromkeys(("h2", "h3"), frozenset({"/dev/ttyUSB0"})))
+    facts = HostLossFacts(missing_paths=dict.fromkeys(("h2", "h3"), frozenset({"/dev/ttyUSB0"})))
     found = texts(allowing, *running(with_options(WEB, modem), "h1"), facts=facts)
     assert found["web"].startswith("cannot continue: h2 lacks the device /dev/ttyUSB0")
 
@@ -229,13 +229,13 @@ def test_a_service_that_is_not_restarted_may_give_up_before_its_database_is_back
 )
 def test_nothing_moves_without_a_quorum(managers: str, unreachable: str, remedy: str) -> None:
     nodes = (node(name, is_manager=True) for name in managers.split())
-    plan = plan_of(*nodes, *running(WEB, "h1"), facts=Facts(unreachable=frozenset(unreachable.split())))
+    plan = plan_of(*nodes, *running(WEB, "h1"), facts=HostLossFacts(unreachable=frozenset(unreachable.split())))
     assert (plan.quorum and plan.quorum.remedy) == remedy
     assert plan.summary == "Cannot lose h1: the managers' quorum, web would not continue."
 
 
 def test_a_domain_of_this_host_alone_does_not_continue() -> None:
-    plan = plan_of(facts=Facts(domain_hosts={"a.example": "h1", "b.example": "h2"}))
+    plan = plan_of(facts=HostLossFacts(domain_hosts={"a.example": "h1", "b.example": "h2"}))
     assert (plan.domains, plan.is_survivable) == (("a.example",), False)
 
 
@@ -280,7 +280,7 @@ def test_a_failover_is_advised_only_to_the_services_that_it_helps() -> None:
 
 def test_a_swarm_that_is_being_upgraded_is_advised_the_earlier_command() -> None:
     view = swarm(DOWN, *running(DB, "h1"), volume("data", DB, standby="h2", age_s=70))
-    advice = advice_for(view, LossPlanner(view, NOW, Facts(needs_upgrade=True)).plan("h1"))
+    advice = advice_for(view, LossPlanner(view, NOW, HostLossFacts(needs_upgrade=True)).plan("h1"))
     # The host has been down for a minute, during which nothing was written.
     assert advice == (
         f"continue db from standbys, which loses up to 10 seconds of data{CUT_OFF}",
@@ -294,7 +294,7 @@ def test_a_user_of_one_stack_learns_nothing_of_another() -> None:
         *running(DB, "h1"), *running(secret, "h1"), volume("data", DB), backup("data"), volume("vault", secret)
     )
     limited = view_for(User(name="ann", stacks=("shop",)), view)
-    whole = LossPlanner(view, NOW, Facts(domain_hosts={"bank.example": "h1"})).plan("h1")
+    whole = LossPlanner(view, NOW, HostLossFacts(domain_hosts={"bank.example": "h1"})).plan("h1")
     plan = described(limited, visible_part(whole, limited))
     assert [each.name for each in plan.blocked] == ["db"]
     assert [word for word in ("secret", "vault", "bank") if word in repr(plan)] == []

@@ -42,7 +42,7 @@ from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stopped import stopped_volumes, why_held
 from pyswarm.manager.volume_data.operations import failover
-from pyswarm.manager.volume_data.standby.decisions import Action, choose_target, steps_for
+from pyswarm.manager.volume_data.standby.decisions import ReplicaAction, choose_target, steps_for
 from pyswarm.manager.volume_data.standby.status import with_standbys
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -126,26 +126,26 @@ async def test_a_new_standby_prefers_a_node_with_room_for_the_whole_group(memory
 @pytest.mark.parametrize(
     ("node_id", "replica", "down", "standby", "action"),
     [
-        ("h3", Replica(epoch=0, is_live=True), "", 1, Action.SET_ASIDE),
+        ("h3", Replica(epoch=0, is_live=True), "", 1, ReplicaAction.SET_ASIDE),
         ("h3", Replica(epoch=1, is_live=True), "h1", 1, None),
-        ("h3", Replica(epoch=2, is_live=True), "", 1, Action.REPORT_NEWER),
-        ("h1", Replica(epoch=2, is_live=True), "", 1, Action.ADOPT_EPOCH),
-        ("h1", Replica(epoch=1, is_live=True, target_ids=("h2", "h3")), "", 1, Action.FORGET),
+        ("h3", Replica(epoch=2, is_live=True), "", 1, ReplicaAction.REPORT_NEWER),
+        ("h1", Replica(epoch=2, is_live=True), "", 1, ReplicaAction.ADOPT_EPOCH),
+        ("h1", Replica(epoch=1, is_live=True, target_ids=("h2", "h3")), "", 1, ReplicaAction.FORGET),
         ("h2", Replica(epoch=1, copied_at_s=COPIED_S), "h1", 1, None),
-        ("h2", Replica(epoch=1), "", 0, Action.DROP),
-        ("h2", Replica(epoch=1), "h1", 0, Action.RELEASE),
-        ("h3", Replica(epoch=1), "", 1, Action.DROP),
-        ("h3", Replica(epoch=2), "", 1, Action.RELEASE),
+        ("h2", Replica(epoch=1), "", 0, ReplicaAction.DROP),
+        ("h2", Replica(epoch=1), "h1", 0, ReplicaAction.RELEASE),
+        ("h3", Replica(epoch=1), "", 1, ReplicaAction.DROP),
+        ("h3", Replica(epoch=2), "", 1, ReplicaAction.RELEASE),
         ("h3", Replica(epoch=1), "h2", 1, None),
-        ("h1", Replica(epoch=1), "h2", 1, Action.DROP),
+        ("h1", Replica(epoch=1), "h2", 1, ReplicaAction.DROP),
         ("h1", Replica(epoch=1, copied_at_s=COPIED_S), "h2", 1, None),
         ("h3", Replica(epoch=1, copied_at_s=COPIED_S - 60), "h1", 1, None),
-        ("h3", Replica(epoch=1, copied_at_s=COPIED_S + 9), "h1", 1, Action.ADOPT_STANDBY),
-        ("h3", Replica(epoch=1, copied_at_s=COPIED_S - 60), "h1 h2", 1, Action.ADOPT_STANDBY),
+        ("h3", Replica(epoch=1, copied_at_s=COPIED_S + 9), "h1", 1, ReplicaAction.ADOPT_STANDBY),
+        ("h3", Replica(epoch=1, copied_at_s=COPIED_S - 60), "h1 h2", 1, ReplicaAction.ADOPT_STANDBY),
     ],
 )
 async def test_what_becomes_of_a_replica(
-    node_id: str, replica: Replica, down: str, standby: int, action: Action | None
+    node_id: str, replica: Replica, down: str, standby: int, action: ReplicaAction | None
 ) -> None:
     volume = data(standby=standby)
     view = await view_of(volume, *(node(name, down_s=9) for name in down.split()))
@@ -227,15 +227,15 @@ async def test_a_standby_needs_btrfs(options: dict[str, str]) -> None:
 @pytest.mark.parametrize(
     ("promoted", "original", "action"),
     [
-        (Replica(epoch=2, is_unused=True), Replica(epoch=1, is_intact=True), Action.UNDO_PROMOTION),
-        (Replica(epoch=2), Replica(epoch=1, is_intact=True), Action.REPORT_NEWER),
-        (Replica(epoch=3, is_unused=True), Replica(epoch=1, is_intact=True), Action.REPORT_NEWER),
-        (Replica(epoch=2, is_unused=True), Replica(epoch=1), Action.REPORT_NEWER),
-        (Replica(epoch=2, is_unused=True), None, Action.REPORT_NEWER),
+        (Replica(epoch=2, is_unused=True), Replica(epoch=1, is_intact=True), ReplicaAction.UNDO_PROMOTION),
+        (Replica(epoch=2), Replica(epoch=1, is_intact=True), ReplicaAction.REPORT_NEWER),
+        (Replica(epoch=3, is_unused=True), Replica(epoch=1, is_intact=True), ReplicaAction.REPORT_NEWER),
+        (Replica(epoch=2, is_unused=True), Replica(epoch=1), ReplicaAction.REPORT_NEWER),
+        (Replica(epoch=2, is_unused=True), None, ReplicaAction.REPORT_NEWER),
     ],
 )
 async def test_a_promotion_is_undone_only_if_the_original_has_all_its_data(
-    promoted: Replica, original: Replica | None, action: Action
+    promoted: Replica, original: Replica | None, action: ReplicaAction
 ) -> None:
     view, replica = await view_of(data()), replace(promoted, is_live=True)
     (step,) = steps_for(view, "h3", replica, data(), "h2", was_removed=False, original=original)
@@ -252,10 +252,10 @@ async def test_a_failover_warns_of_a_task_that_would_wait_on_the_target() -> Non
 
 @pytest.mark.parametrize(
     ("node_id", "target_id", "actions"),
-    [("h3", "h2", [Action.RELEASE]), ("h3", "h3", [Action.RELEASE]), ("h2", "h2", [])],
+    [("h3", "h2", [ReplicaAction.RELEASE]), ("h3", "h3", [ReplicaAction.RELEASE]), ("h2", "h2", [])],
 )
 async def test_a_copy_of_an_earlier_epoch_is_set_aside_unless_it_is_the_standby(
-    node_id: str, target_id: str, actions: list[Action]
+    node_id: str, target_id: str, actions: list[ReplicaAction]
 ) -> None:
     copy = Replica(uid="uh1", name="data", epoch=0, copied_at_s=COPIED_S - 60)
     steps = steps_for(await view_of(data()), node_id, copy, data(), target_id, was_removed=False)

@@ -5,25 +5,25 @@ from support.status_world import view_of
 
 from pyswarm.common.types import Volume
 from pyswarm.common.types.replication import Replication
-from pyswarm.common.types.synchronous import Connection, Copy, Roles, Stage, Synchronous, SyncReport
-from pyswarm.manager.volume_data.synchronous.reports import Reports
+from pyswarm.common.types.synchronous import DrbdConnection, DrbdCopy, Roles, Stage, Synchronous, SyncReport
+from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 
 @pytest.mark.parametrize(
     ("connection", "is_current", "lost"),
     [
-        (Connection.CONNECTING, True, {"h1"}),
-        (Connection.CONNECTED, True, set()),
-        (Connection.CONNECTING, False, set()),
+        (DrbdConnection.CONNECTING, True, {"h1"}),
+        (DrbdConnection.CONNECTED, True, set()),
+        (DrbdConnection.CONNECTING, False, set()),
         (None, True, set()),
     ],
 )
 def test_a_primary_is_lost_only_to_a_standby_that_could_take_over(
-    connection: Connection | None, is_current: bool, lost: set[str]
+    connection: DrbdConnection | None, is_current: bool, lost: set[str]
 ) -> None:
     state = Synchronous(roles=Roles(stage=Stage.PAIRED, primary_id="h1", standby_id="h2"), is_current=is_current)
     volume = Volume(id="data", uid="u", node_id="h1", replication=Replication(synchronous=state))
-    reports = Reports()
+    reports = NodeReports()
     if connection is not None:
-        reports.put("h2", [SyncReport(uid="u", copy=Copy(connection=connection))], 0.0)
+        reports.put("h2", [SyncReport(uid="u", copy=DrbdCopy(connection=connection))], 0.0)
     assert reports.lost_primaries(view_of(volume)) == lost
