@@ -35,7 +35,7 @@ def require_format(nodes: Iterable[Node], number: int, feature: str) -> None:
     """Raises FailedPrecondition, with their names, if any of ``nodes`` does not read the format that ``feature``
     needs. A node that never had a session has not reported its release."""
     known = (node for node in nodes if node.status.state is not NodeState.UNKNOWN)
-    if old := sorted(n.description.hostname or n.id for n in known if read_by(n.description) < number):
+    if old := sorted(n.display_name for n in known if read_by(n.description) < number):
         raise FailedPrecondition(
             f"{feature} needs a newer release of pyswarm on every node: upgrade or remove {abridged(old)}"
         )

@@ -62,6 +62,11 @@ def is_within(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
+def is_below(path: str, directory: str) -> bool:
+    """Returns whether the normalized ``path`` lies below ``directory``, and is not the directory itself."""
+    return path != directory and is_within(path, directory)
+
+
 def source_of(mount: "Mount") -> str:
     """The host's path that a bind mount or a volume with ``o: bind`` shows; empty for any other mount."""
     if mount.type != "bind":

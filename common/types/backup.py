@@ -24,7 +24,7 @@ class BackupSpec(Object, frozen=True):
     image_mount: Annotated[ImageMount | None, Since(4)] = None
 
 
-class ResticSnapshot(Object, frozen=True):
+class Snapshot(Object, frozen=True):
     """A restic snapshot: the size of its files, and by how much its repository grew. A node reports this."""
 
     id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
@@ -51,7 +51,7 @@ class Backup(Object, frozen=True):
     could have filled with false snapshots."""
 
     id: str
-    snapshot: ResticSnapshot
+    snapshot: Snapshot
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
@@ -135,7 +135,7 @@ class Survey(Object, frozen=True):
 class BackupResult(Object, frozen=True):
     """A backup, and for how long containers were paused for it. Without a ``snapshot`` that was too short."""
 
-    snapshot: ResticSnapshot | None = None
+    snapshot: Snapshot | None = None
     error: str = ""
     pause_s: float = 0.0
     #: The first few paths that restic will not restore as they were, and how many there are.
@@ -195,7 +195,7 @@ class CheckOrder(Object, frozen=True):
     one of ``parts`` of its data. The result describes the damage, and is empty without any."""
 
     grant: RepositoryGrant
-    snapshot: ResticSnapshot | None = None
+    snapshot: Snapshot | None = None
     part: int = 1
     parts: int = 1
 

@@ -250,6 +250,11 @@ class Node(Object, frozen=True):
     images: Annotated[tuple[NodeImage, ...], Since(4)] = ()
 
     @property
+    def display_name(self) -> str:
+        """What messages call the node: its hostname, or its ID until the node has reported a hostname."""
+        return self.description.hostname or self.id
+
+    @property
     def effective_data_path_addr(self) -> str:
         """Where other hosts send the packets of containers."""
         return self.data_path_addr or self.underlay_addr

@@ -66,7 +66,7 @@ def _redacted(container: ForeignContainer, query: ForeignQuery) -> ForeignContai
 
 
 async def _contents(backend: Backend, info: NodeInfo, node: Node) -> ForeignHost:
-    host = ForeignHost(node.id, node.description.hostname or node.id)
+    host = ForeignHost(node.id, node.display_name)
     if node.status.is_away and node.id != info.node_id:
         return replace(host, error="it is down")
     try:

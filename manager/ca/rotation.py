@@ -62,7 +62,7 @@ def begin(cluster: Cluster, nodes: Iterable[Node], new_cert: bytes, new_key: byt
     """The cluster at the beginning of a replacement. Raises FailedPrecondition when it cannot begin now."""
     nodes = tuple(nodes)
     if (rotation := cluster.root_rotation) is not None:
-        names = ", ".join(node.description.hostname or node.id for node in unfinished(cluster, nodes, now))
+        names = ", ".join(node.display_name for node in unfinished(cluster, nodes, now))
         undo_hint = "; 'swarm ca --rotate --ca-cert FILE' with the current certificate undoes that"
         raise FailedPrecondition(
             "the swarm's root certificate is being replaced already"

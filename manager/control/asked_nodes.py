@@ -19,5 +19,5 @@ def asked_nodes(view: View, ref: str) -> dict[str, Node]:
 
 def left_out(nodes: Mapping[str, Node], answers: Answers[Any]) -> list[str]:
     """A warning for each node that refused or did not answer."""
-    failed = ((nodes[node_id].description.hostname or node_id, exc) for node_id, exc in answers.failed.items())
+    failed = ((nodes[node_id].display_name, exc) for node_id, exc in answers.failed.items())
     return [f"node {hostname} is left out: {exc}" for hostname, exc in sorted(failed, key=lambda f: f[0])]

@@ -107,8 +107,7 @@ def _require_no_nat(view: View) -> None:
     for node in view.nodes.values():
         if public_addr(node.description) and not node.data_path_addr:
             raise FailedPrecondition(
-                f"--encrypted=false would cut off {node.description.hostname or node.id}, which is behind NAT: "
-                "remove that node first"
+                f"--encrypted=false would cut off {node.display_name}, which is behind NAT: remove that node first"
             )
 
 

@@ -79,7 +79,7 @@ class EngineReach:
         except NotLeader:
             raise
         except PyswarmError as exc:
-            name = node.description.hostname or node.id
+            name = node.display_name
             raise Unavailable(f"node {name} cannot be reached: {exc}") from exc
 
     @handles(calls.CREATE_EXEC)

@@ -144,14 +144,14 @@ class ImageControl:
         answers = await self._queries.ask_all(PUSH_IMAGE, dict.fromkeys(nodes, request))
         arrivals = [_on(nodes[node_id], arrival) for node_id, arrival in answers.replies.items()]
         for node_id, failure in answers.failed.items():
-            host = nodes[node_id].description.hostname or node_id
+            host = nodes[node_id].display_name
             arrivals.append(ImageArrival(node_id=node_id, hostname=host, state=FAILED, error=str(failure)))
         return replace(push, arrivals=tuple(sorted(arrivals, key=lambda a: (a.hostname, a.node_id))))
 
 
 def _on(node: Node, said: SaidT) -> SaidT:
     """A node cannot report in another one's name."""
-    return replace(said, node_id=node.id, hostname=node.description.hostname or node.id)
+    return replace(said, node_id=node.id, hostname=node.display_name)
 
 
 def _only_here(view: View) -> Iterable[str]:

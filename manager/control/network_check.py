@@ -87,7 +87,7 @@ def _unanswered(silent: UnreachableContainer, reports: Mapping[str, NodeReport])
 
 
 def _of(node: Node, answers: Answers[NodeReport]) -> NodeReport:
-    hostname = node.description.hostname or node.id
+    hostname = node.display_name
     failed: PyswarmError | None = answers.failed.get(node.id)
     if failed is not None:
         return NodeReport(node_id=node.id, hostname=hostname, error=str(failed))

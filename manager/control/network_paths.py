@@ -61,7 +61,7 @@ def merged(nodes: Iterable[Node], answers: Answers[ProbedPaths]) -> SwarmPaths:
     kinds: dict[PathKind, int] = {}
 
     def row(node: Node) -> NodePaths:
-        hostname = node.description.hostname or node.id
+        hostname = node.display_name
         # This is how an agent refuses a query that it does not know.
         if isinstance(answers.failed.get(node.id), InvalidArgument):
             return NodePaths(node.id, hostname, is_too_old=True)

@@ -12,7 +12,6 @@ from pyswarm.manager.monitoring.status.host_losses import HostLosses
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups.catalog import StoresRead
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.recovery import node_failover
 from pyswarm.manager.volume_data.recovery.host_loss import LossPlanner
 from pyswarm.proto.control import calls
@@ -68,6 +67,6 @@ class NodeFailoverControl:
             if node_id in answers.replies or not answers.failed[node_id].retryable:
                 return
             if self._clock.monotonic() >= until_s:
-                name = name_of_node(self._store.view, node_id)
+                name = self._store.view.nodes.display_name(node_id)
                 raise FailedPrecondition(f"{name} does not answer, but is not down: switch it off, and try again")
             await self._clock.sleep(_POLL_S)

@@ -244,7 +244,7 @@ class NodeHandlers:
         def build(tx: Transaction) -> Node:
             node = tx.view.nodes.find(request.ref)
             if node.status.state is NodeState.READY:
-                name = node.description.hostname or node.id
+                name = node.display_name
                 raise FailedPrecondition(f"node {name} is in the swarm: only one that is down can be readmitted")
             changed = replace(node, readmit_until=tx.now + READMISSION)
             tx.update(changed)

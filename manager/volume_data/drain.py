@@ -19,7 +19,7 @@ from pyswarm.manager.volume_data.backups import copy, records, redundancy
 from pyswarm.manager.volume_data.operations import move, steps
 from pyswarm.manager.volume_data.operations.port_moves import move_port_hosts
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
-from pyswarm.manager.volume_data.operations.targets import best_target, name_of_node, require_movable
+from pyswarm.manager.volume_data.operations.targets import best_target, require_movable
 
 MOVING, COPYING = "moving volumes", "copying backups"
 
@@ -44,7 +44,7 @@ def begin(tx: Transaction, node: Node) -> Operation:
         best_target(tx.view, group)
     if tx.can_store(features.BACKUP_COPIES):
         _next_batch(tx.view, node.id)
-    spec = OperationSpec(kind=steps.DRAIN, name=name_of_node(tx.view, node.id), volumes=(node.id,))
+    spec = OperationSpec(kind=steps.DRAIN, name=tx.view.nodes.display_name(node.id), volumes=(node.id,))
     return steps.begin(tx, spec, Drain(node_id=node.id), MOVING)
 
 
@@ -97,7 +97,7 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
 
 def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
     """Raises FailedPrecondition if there are backups that cannot be copied."""
-    backups, name = redundancy.only_on(view, node_id), name_of_node(view, node_id)
+    backups, name = redundancy.only_on(view, node_id), view.nodes.display_name(node_id)
     if is_gone(view, node_id):
         if backups:
             raise FailedPrecondition(f"{name} is down, and only it has {records.summary(backups)}: start its host")

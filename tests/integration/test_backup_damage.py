@@ -21,7 +21,7 @@ from pyswarm.common.backupstores.disk import DiskStore
 from pyswarm.common.backupstores.restic import Restic
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.system.programs import NO_DEVICES, require_program
-from pyswarm.common.types.backup import CheckOrder, PruneOrder, ResticSnapshot
+from pyswarm.common.types.backup import CheckOrder, PruneOrder, Snapshot
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import JobOrder
 
@@ -77,7 +77,7 @@ class Host:
         (self.directory / "live" / "table").write_bytes(os.urandom(1_000_000))
         await self.restic("init")
         await self.restic("backup", "live")
-        self.snapshot = ResticSnapshot(id=self.files("snapshots")[0].name)
+        self.snapshot = Snapshot(id=self.files("snapshots")[0].name)
 
     def files(self, pattern: str) -> list[Path]:
         """The largest last."""

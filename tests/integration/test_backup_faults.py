@@ -29,7 +29,7 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     ReadOrder,
-    ResticSnapshot,
+    Snapshot,
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
 from pyswarm.common.types.operation import JobOrder, NodeJobStatus
@@ -86,7 +86,7 @@ async def test_a_failed_backup_says_why_and_leaves_the_last_one_intact(
 ) -> None:
     live, repository = host.volumes.store.paths("data").live, host.repository
     (live / "table").write_bytes(os.urandom(100_000))
-    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=ResticSnapshot))
+    good = Backup(id="b", snapshot=msgspec.msgpack.decode((await host.back_up()).result, type=Snapshot))
 
     (live / "table").write_bytes(os.urandom(2_000_000))
     host.free_bytes = 1_000_000

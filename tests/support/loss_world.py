@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import PROJECT_LABEL, STACK_LABEL
 from pyswarm.common.types import Node, Resources, Service, Task, Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.replication import Replication
@@ -60,5 +60,5 @@ def volume(name: str, of: Service, *, on: str = "h1", standby: str = "", age_s: 
 def backup(name: str, *, on: str = "h3", age_s: float = 2400) -> Backup:
     repository = Repository("", on, name)
     return Backup(
-        id=f"{name}-{age_s}", snapshot=ResticSnapshot(id="0" * 64), repository=repository, started_at=ago(age_s)
+        id=f"{name}-{age_s}", snapshot=Snapshot(id="0" * 64), repository=repository, started_at=ago(age_s)
     )

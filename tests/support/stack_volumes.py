@@ -15,7 +15,7 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.errors import PyswarmError
 from pyswarm.common.types import NodeState, NodeStatus, Volume, VolumeInfo
-from pyswarm.common.types.backup import Backup, BackupResult, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupResult, Snapshot
 from pyswarm.common.types.backup_store import BackupStore
 from pyswarm.common.types.conversion import CONVERSION
 from pyswarm.common.types.operation import Operation, OperationState
@@ -96,7 +96,7 @@ def _advance(tx: Transaction, op: Operation) -> None:
         records.finish([op.id], "", tx)
     else:
         earlier = sum(backup.spec.labels == op.spec.labels for backup in tx.view.backups.values())
-        snapshot = ResticSnapshot(id=hashlib.sha256(f"{op.spec.name} {earlier}".encode()).hexdigest())
+        snapshot = Snapshot(id=hashlib.sha256(f"{op.spec.name} {earlier}".encode()).hexdigest())
         try:
             step = _COMPLETING[op.spec.kind].next_step(tx.view, op)
             assert isinstance(step, steps.Run), step

@@ -23,7 +23,7 @@ from pyswarm.common.ids import new_id
 from pyswarm.common.system.attributes import copy_attributes, remove_acls
 from pyswarm.common.system.programs import NO_DEVICES, PIECE_BYTES, ProgramFailed, output_of
 from pyswarm.common.text import excerpt
-from pyswarm.common.types.backup import ResticSnapshot
+from pyswarm.common.types.backup import Snapshot
 
 T = TypeVar("T")
 #: Gets the bytes that are done, and their total if it is known.
@@ -93,7 +93,7 @@ class VolumeRepository:
             # Its text may have the URL with its password.
             raise FailedPrecondition(f"the backup store cannot be read: {type(exc).__name__}") from None
 
-    async def backup(self, source: Path, tag: str, excluded: Sequence[Path], progress: Progress) -> ResticSnapshot:
+    async def backup(self, source: Path, tag: str, excluded: Sequence[Path], progress: Progress) -> Snapshot:
         """Stores a directory that does not change meanwhile."""
         # Named from its parent, as "restic backup ." loses the owner and mode of the directory itself.
         arguments = ["backup", "--json", "--host", "pyswarm", "--tag", tag, source.name]
@@ -113,9 +113,7 @@ class VolumeRepository:
 
         summary = await self._despite_locks(attempt)
         snapshot_id = await self._full_id(summary.snapshot_id)
-        return ResticSnapshot(
-            id=snapshot_id, size_bytes=summary.total_bytes_processed, added_bytes=summary.data_added
-        )
+        return Snapshot(id=snapshot_id, size_bytes=summary.total_bytes_processed, added_bytes=summary.data_added)
 
     async def altered_in(self, source: Path) -> tuple[int, tuple[str, ...]]:
         """How many paths of a directory would not be restored as they are, and the first few."""
@@ -151,7 +149,7 @@ class VolumeRepository:
 
     async def restore(
         self,
-        snapshot: ResticSnapshot,
+        snapshot: Snapshot,
         target: Path,
         progress: Progress,
         *,

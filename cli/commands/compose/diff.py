@@ -14,7 +14,7 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    pass
+    from pyswarm.cli.deploy.plan import ProjectPlan
 
 
 @command("diff", "pyswarm compose diff\npyswarm compose diff --pull always --remove-orphans")

@@ -20,7 +20,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError, RemoteExit, UsageEr
 from pyswarm.cli.shared.output import emit
 
 if TYPE_CHECKING:
-    pass
+    from pyswarm.cli.deploy.one_off.job import OneOffJob
 
 
 @refused(

@@ -15,7 +15,7 @@ from pyswarm.cli.shared.errors import UsageError
 from pyswarm.cli.shared.output import warn
 
 if TYPE_CHECKING:
-    pass
+    from pyswarm.cli.deploy.history.lock import HeldProjectLock
 
 #: Scripts for Compose have these. They change output or questions that ``up`` does not have here.
 _without_effect = together(

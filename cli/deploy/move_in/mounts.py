@@ -6,12 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared, declared_mounts
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, is_within
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.project.model import MovedIn, Project
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
 from pyswarm.common.docker.foreign import ForeignContainer, ForeignMount
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types.volume import is_anonymous
 
 

@@ -5,7 +5,7 @@ changes that are not of the store, are collected and noted together.
 """
 
 from pyswarm.manager.access.audit.auditor import Auditor
-from pyswarm.manager.access.audit.request import AuditedRequest, hostname_of
+from pyswarm.manager.access.audit.request import AuditedRequest
 from pyswarm.manager.access.audit.trail import AuditTrail
 
-__all__ = ["AuditTrail", "AuditedRequest", "Auditor", "hostname_of"]
+__all__ = ["AuditTrail", "AuditedRequest", "Auditor"]

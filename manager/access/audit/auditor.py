@@ -10,7 +10,7 @@ from pyswarm.common.runtime.clock import Clock
 from pyswarm.common.security.origin import ORIGIN, Origin
 from pyswarm.common.security.tls import peer_identity
 from pyswarm.common.types import ClusterEvent
-from pyswarm.manager.access.audit.request import AuditedRequest, attributed, hostname_of
+from pyswarm.manager.access.audit.request import AuditedRequest, attributed
 from pyswarm.manager.access.audit.trail import AuditTrail
 from pyswarm.manager.access.users import require_caller, require_role
 from pyswarm.manager.consensus.state import Store
@@ -43,7 +43,7 @@ class Auditor:
         another one forwarded the request for, if any. A user needs ``role``; an operator also ``permission``."""
         view = self._store.view
         origin = self._origin(context)
-        audited = AuditedRequest(method, request, origin, hostname_of(view, entered or self._node_id))
+        audited = AuditedRequest(method, request, origin, view.nodes.display_name(entered or self._node_id))
         try:
             caller = require_caller(view, origin)
             if caller is not None:
@@ -61,13 +61,15 @@ class Auditor:
 
     def refused(self, event: ClusterEvent, context: Any, *, entered: str) -> None:
         """Notes a request that a manager's gateway has refused."""
-        manager = hostname_of(self._store.view, entered or self._node_id)
+        manager = self._store.view.nodes.display_name(entered or self._node_id)
         event = replace(event, time_ns=self._now_ns())
         result = event.attributes.get("result", PermissionDenied.code)
         self._trail.add(attributed(event, self._origin(context), manager, result))
 
     def _origin(self, context: Any) -> Origin:
-        return ORIGIN.get() or Origin(f"node {hostname_of(self._store.view, peer_identity(context).node_id)}")
+        return ORIGIN.get() or Origin(
+            f"node {self._store.view.nodes.display_name(peer_identity(context).node_id)}"
+        )
 
     def _now_ns(self) -> int:
         return round(self._clock.now() * 10**9)

@@ -10,7 +10,7 @@ from pyswarm.common.security.origin import Origin
 from pyswarm.common.text import one_line
 from pyswarm.common.types import ClusterEvent
 from pyswarm.manager.access.users import check_change, require_caller
-from pyswarm.manager.consensus.state import Stored, Transaction, View
+from pyswarm.manager.consensus.state import Stored, Transaction
 from pyswarm.manager.consensus.state.entry import KINDS
 from pyswarm.manager.consensus.state.naming import name_of
 
@@ -88,12 +88,6 @@ def attributed(event: ClusterEvent, origin: Origin, manager: str, result: str) -
     dropped."""
     found = {**event.attributes, "who": origin.who, "from": origin.source, "manager": manager, "result": result}
     return msgspec.structs.replace(event, attributes={key: value for key, value in found.items() if value})
-
-
-def hostname_of(view: View, node_id: str) -> str:
-    """What people call a node; its id if it has no name yet."""
-    node = view.nodes.get(node_id)
-    return node.description.hostname if node is not None and node.description.hostname else node_id
 
 
 def _parts(method: str) -> tuple[str, str]:

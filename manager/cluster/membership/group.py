@@ -92,8 +92,7 @@ class ManagerGroup:
 
     def hostname(self, node_id: str) -> str:
         """A manager's host name, or its id if that is not known."""
-        node = self._store.view.nodes.get(node_id)
-        return node.description.hostname if node is not None and node.description.hostname else node_id
+        return self._store.view.nodes.display_name(node_id)
 
 
 class RoleReconciler:

@@ -48,7 +48,7 @@ from pyswarm.common.types import (
     NodeStatus,
     timestamp,
 )
-from pyswarm.manager.access.audit import AuditedRequest, hostname_of
+from pyswarm.manager.access.audit import AuditedRequest
 from pyswarm.manager.ca.returning import proven, returning_node
 from pyswarm.manager.ca.rotation import all_roots
 from pyswarm.manager.ca.signing import certify, recertify
@@ -269,7 +269,7 @@ class JoinServer:
                 tx.create(msgspec.structs.replace(node, mesh_index=free_mesh_index(tx.view)))
 
         caller = Origin(f"whoever has the {role.value} token", client)
-        here = hostname_of(self._store.view, self._identity.node_id)
+        here = self._store.view.nodes.display_name(self._identity.node_id)
         async with self._admission:  # otherwise hosts that join at once would choose the same mesh index
             with acting_for(AuditedRequest("JoinNode", wanted, caller, here)):
                 await self._store.update(add, reason="node joins")

@@ -187,6 +187,11 @@ class NodeTable(Table[Node]):
         """The managers: a few, among any number of workers."""
         return self.look_up(MANAGERS, True)
 
+    def display_name(self, node_id: str) -> str:
+        """Returns what messages call the node, which is the ID if the node was removed."""
+        node = self.get(node_id)
+        return node_id if node is None else node.display_name
+
     def ref_of(self, node_id: str) -> str:
         """Returns what a suggested command calls the node. That is its id if its name is shared, or if the node
         was removed."""

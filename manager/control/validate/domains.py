@@ -64,7 +64,7 @@ def require_proxy_ports(view: View, service: Service, visible: View) -> None:
 
 
 def _require_not_listening(view: View, node: Node) -> None:
-    host = node.description.hostname or node.id
+    host = node.display_name
     for port in PROXY_PORTS:
         if f"tcp/{port}" in node.description.listening:
             label = option("--label-add", f"{PROXY_LABEL}=false")

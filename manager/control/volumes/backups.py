@@ -52,7 +52,6 @@ from pyswarm.manager.volume_data.backups import create, read, records, replaceme
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.synchronous.refusals import check_new
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -256,8 +255,8 @@ def _readable_backup(view: View, ref: str) -> Backup:
     backup = records.find_backup(callers_view(view), ref)
     if not records.is_reachable(view, backup.repository):
         raise FailedPrecondition(
-            f"backup {excerpt(ref)} is on {name_of_node(view, backup.repository.node_id)}, which is down or was "
-            "removed: bring that host back, or choose another backup from 'pyswarm backup ls'"
+            f"backup {excerpt(ref)} is on {view.nodes.display_name(backup.repository.node_id)}, which is down "
+            "or was removed: bring that host back, or choose another backup from 'pyswarm backup ls'"
         )
     return backup
 

@@ -53,7 +53,7 @@ async def record_existing(
     wanted = [(slot, volume) for slot, volume in _mounted(spec) if _is_open(store.view, spec, volume.name)]
     if not wanted:
         return []
-    hostnames = {node.id: node.description.hostname or node.id for node in store.view.nodes.values()}
+    hostnames = {node.id: node.display_name for node in store.view.nodes.values()}
     answers = await queries.ask_all(LIST_VOLUMES, dict.fromkeys(hostnames, VolumeQuery()))
     listed: dict[str, dict[str, VolumeInfo]] = {volume.name: {} for _, volume in wanted}
     for node_id, infos in answers.replies.items():

@@ -118,7 +118,7 @@ class VolumeControl:
     ) -> list[VolumeInfo]:
         found: list[VolumeInfo] = []
         for node_id, node in nodes.items():
-            hostname = node.description.hostname or node_id
+            hostname = node.display_name
             if node_id in answers.failed:
                 known = (v for v in view.volumes.values() if v.node_id == node_id)
                 here: Iterable[VolumeInfo] = (_remembered(v) for v in known)
@@ -254,7 +254,7 @@ class VolumeControl:
         gone: list[VolumeInfo] = []
         for node_id, node in nodes.items():
             if node_id in answers.replies:
-                hostname = node.description.hostname or node_id
+                hostname = node.display_name
                 removed = answers.replies[node_id]
                 gone += [replace(volume, node_id=node_id, hostname=hostname, claims=()) for volume in removed]
         known = [v for v in gone if volume_id(v.node_id, v.name) in self._store.view.volumes]

@@ -105,7 +105,7 @@ class MountedVolumes:
             for node, volume in there:
                 if volume.name not in options or volume.driver not in ("", "local") or not fits(where, node):
                     continue
-                if conflict := _conflict(volume, options[volume.name], node.description.hostname or node.id):
+                if conflict := _conflict(volume, options[volume.name], node.display_name):
                     return spec, InvalidArgument(conflict)
         return None
 

@@ -24,7 +24,6 @@ from pyswarm.manager.resources.volume_records.presence import ask_before_restore
 from pyswarm.manager.volume_data.backups.surveys import Surveys
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.projects import backup, choice, data, restore
 from pyswarm.proto.control import calls
 from pyswarm.proto.v1 import control_pb2 as pb
@@ -80,7 +79,7 @@ class ProjectDataControl:
         parts, mount_points = [], []
         for part, planned in zip(chosen.plan.parts, plans, strict=True):
             is_moving = planned.node.id != planned.volume.node_id
-            parts.append(replace(part, new_host=name_of_node(view, planned.node.id) if is_moving else ""))
+            parts.append(replace(part, new_host=view.nodes.display_name(planned.node.id) if is_moving else ""))
             if planned.is_mount_point and isinstance(planned.source, Backup):
                 mount_points.append(data.shown(view, planned.volume))
         return object_reply(replace(chosen.plan, parts=tuple(parts), mount_points=tuple(mount_points)))

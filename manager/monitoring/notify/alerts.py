@@ -13,7 +13,6 @@ from pyswarm.manager.consensus.state.view import View
 from pyswarm.manager.monitoring.notify.hidden_problems import may_be_hidden
 from pyswarm.manager.monitoring.notify.reboot_effects import RebootEffects
 from pyswarm.manager.monitoring.status.report import MAX_PROBLEMS
-from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 
 #: For how long a problem must last to be announced, and be gone to be resolved.
@@ -205,7 +204,7 @@ def _resolution(alert: Alert, view: View, now: datetime) -> Notification:
     text = ""
     if alert.node_ids and alert.id == f"node/{alert.node_ids[0]}":
         node = view.nodes.get(alert.node_ids[0])
-        text = f"Node {node_name(node)} is back." if node is not None else "The node was removed from the swarm."
+        text = f"Node {node.display_name} is back." if node is not None else "The node was removed from the swarm."
     return Notification(
         event="resolved", id=alert.id, severity=alert.severity, time=now, title=alert.title, text=text
     )

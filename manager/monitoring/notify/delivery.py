@@ -11,7 +11,6 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.notify import child
 from pyswarm.manager.monitoring.notify.message import message_of
 from pyswarm.manager.monitoring.notify.protocol import CHILD_TIMEOUT_S, DeliveryOrder, DeliveryOutcome, Result
-from pyswarm.manager.monitoring.status.wording import node_name
 
 TIMEOUT_S = CHILD_TIMEOUT_S + 5.0
 
@@ -32,5 +31,5 @@ def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, se
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
-    message = message_of(told, swarm_id, node_name(node) if node is not None else sender_id)
+    message = message_of(told, swarm_id, node.display_name if node is not None else sender_id)
     return DeliveryOrder("send", target.url, msgspec.json.encode(message))

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pyswarm.common.text import abridged
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 
 
@@ -14,7 +14,7 @@ def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) 
     for node_id, hosts in refused.items():
         if (node := view.nodes.get(node_id)) is None:
             continue
-        name, others = node_name(node), abridged([f"{h.hostname} at {h.addr}" for h in hosts], MAX_NAMED)
+        name, others = node.display_name, abridged([f"{h.hostname} at {h.addr}" for h in hosts], MAX_NAMED)
         yield Problem(
             id=f"node/{node_id}/conflict",
             severity=Severity.WARNING,

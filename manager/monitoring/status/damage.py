@@ -9,7 +9,7 @@ from pyswarm.common.types.operation import OperationState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.volume_data.backups import damage, records, redundancy
 from pyswarm.manager.volume_data.backups.schedule import latest_operations
 from pyswarm.manager.volume_data.operations.steps import EVICTION, title
@@ -58,8 +58,8 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
                 id=f"backup/evicted/{node.id}",
                 severity=Severity.WARNING,
                 kind="backup",
-                name=node_name(node),
-                title=f"Backups on {node_name(node)} were deleted for lack of space",
+                name=node.display_name,
+                title=f"Backups on {node.display_name} were deleted for lack of space",
                 since=own[0].created_at,
                 cause=sentence(own[-1].warnings[0]) + earlier,
                 remedy="Free some disk space there, add a node, or add a store with 'pyswarm backup store add'.",
@@ -96,7 +96,7 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
             "Check the store's disk. Backups that another host has are copied again where there is room."
         )
     if volume is not None and node is not None:
-        name, hostname = volume.spec.name, node_name(node)
+        name, hostname = volume.spec.name, node.display_name
         if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
             remedies.append("Make a new backup, which shares no data with them.")
             commands.append(command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name)))
@@ -107,7 +107,9 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
     counts = ((sum(backup.state is state for backup in bad), word) for state, word in _WORDS.items())
     found = ", ".join(f"{count} {word}" for count, word in counts if count)
     holder = view.nodes.get(newest.repository.node_id)
-    where = f"on {node_name(holder)}" if holder is not None else f"in {newest.repository.store or 'a lost store'}"
+    where = (
+        f"on {holder.display_name}" if holder is not None else f"in {newest.repository.store or 'a lost store'}"
+    )
     left = f"The newest good one is {good[-1].original_id[:12]}." if good else "No good one is left."
     is_missing = all(backup.state is BackupState.MISSING for backup in bad)
     is_certain = not all(backup.may_be_intact for backup in bad)

@@ -16,7 +16,6 @@ from pyswarm.common.types.paths import HostNetwork
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.ipv6_ports import ipv6_port_problem
-from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.nodes.nat import public_addr
 
 _MAX_DEVICE_CHARS = 15
@@ -39,7 +38,7 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
                 yield _shared_addr(holder, owner)
     for node, report in ready:
         if report.rival_mac and node.effective_data_path_addr not in contested:
-            title = f"Another machine has the address of node {node_name(node)}"
+            title = f"Another machine has the address of node {node.display_name}"
             cause = f"The machine with the MAC address {report.rival_mac} also has {node.effective_data_path_addr}"
             yield {node.id}, _addr_problem(node, title, cause, "Give that machine another address.")
         if report.conntrack.is_nearly_full:
@@ -65,7 +64,7 @@ def _covered_networks(view: View) -> Iterator[Problem]:
 
 
 def _route_problem(node: Node, network: Network, route: HostRoute) -> Problem:
-    name = node_name(node)
+    name = node.display_name
     return Problem(
         id=f"network/{node.id}/route/{network.id}",
         severity=Severity.WARNING,
@@ -81,7 +80,7 @@ def _route_problem(node: Node, network: Network, route: HostRoute) -> Problem:
 
 
 def _diversion_problem(node: Node, device: str) -> Problem:
-    name = node_name(node)
+    name = node.display_name
     rule = quoted_command("ip rule add priority 5000 from", node.effective_data_path_addr, "lookup", "main")
     return Problem(
         id=f"network/{node.id}/diverted",
@@ -106,12 +105,12 @@ def _is_conflict(holder: Node, owner: Node) -> bool:
 
 
 def _shared_addr(holder: Node, owner: Node) -> tuple[set[str], Problem]:
-    addr, name = owner.effective_data_path_addr, node_name(holder)
-    title = f"Nodes {' and '.join(sorted((name, node_name(owner))))} have the same address"
+    addr, name = owner.effective_data_path_addr, holder.display_name
+    title = f"Nodes {' and '.join(sorted((name, owner.display_name)))} have the same address"
     if holder.effective_data_path_addr == addr:
         remedy = "Give one of them another address."
         return {holder.id, owner.id}, _addr_problem(owner, title, f"Both use {addr}", remedy)
-    cause = f"An interface of {name} has {addr}, the address of {node_name(owner)}"
+    cause = f"An interface of {name} has {addr}, the address of {owner.display_name}"
     return {owner.id}, _addr_problem(owner, title, cause, f"Remove it from {name}; 'ip addr' there shows it.")
 
 
@@ -120,7 +119,7 @@ def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:
         id=f"network/{node.id}/address",
         severity=Severity.ERROR,
         kind="network",
-        name=node_name(node),
+        name=node.display_name,
         title=title,
         cause=f"{cause}, so packets between hosts go astray.",
         remedy=f"{remedy} Then check again.",
@@ -129,7 +128,7 @@ def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:
 
 
 def _conntrack_problem(node: Node, usage: ConntrackUsage) -> Problem:
-    name = node_name(node)
+    name = node.display_name
     return Problem(
         id=f"network/{node.id}/conntrack",
         severity=Severity.ERROR if usage.is_full else Severity.WARNING,

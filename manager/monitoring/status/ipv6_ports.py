@@ -5,14 +5,14 @@ from collections.abc import Iterable
 from pyswarm.common.text import one_line
 from pyswarm.common.types import Node
 from pyswarm.common.types.status import Problem, Severity
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 
 _MAX_CAUSE_CHARS = 400
 
 
 def ipv6_port_problem(node: Node, faults: Iterable[str]) -> Problem:
     """Returns the problem for the faults that the node has reported."""
-    name = node_name(node)
+    name = node.display_name
     return Problem(
         id=f"network/{node.id}/ipv6",
         severity=Severity.WARNING,

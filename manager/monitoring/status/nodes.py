@@ -16,7 +16,7 @@ from pyswarm.common.types.usage import NodeUsage
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.clock_skew import MAX_SKEW_S, usual_offset_s
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name, sentence
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED, sentence
 from pyswarm.manager.resources.volume_records.copies import newest_copy, removal_command
 from pyswarm.manager.resources.volume_records.index import why_closed
 from pyswarm.manager.resources.volume_records.stranded import down_since, is_needed, rejoined_as
@@ -54,13 +54,13 @@ def leader_problem(
         title = "The swarm has lost its quorum"
         consequence = " Tasks keep running, but nothing can be changed or restarted."
         needed = managers // 2 + 1 - (managers - len(unreachable))
-        names = abridged(sorted(map(node_name, unreachable)), MAX_NAMED)
+        names = abridged(sorted(node.display_name for node in unreachable), MAX_NAMED)
         some = names if needed == len(unreachable) else f"at least {needed} of {names}"
         remedy = f"Bring back {some}: start the host and pyswarmd, or repair its network."
         condition = "that is impossible"
         if 2 * len(unreachable) > managers:
             # They may have a quorum among themselves. Nothing here tells that from their being down.
-            own = sorted(node_name(node) for node in all_managers if node not in unreachable)
+            own = sorted(node.display_name for node in all_managers if node not in unreachable)
             title = f"Manager{'s' * (len(own) > 1)} {abridged(own, MAX_NAMED)} cannot reach the other managers"
             consequence = " Tasks keep running. If the others are down, nothing can be changed or restarted."
             remedy += " If 'pyswarm status' there shows a leader, only this side is cut off."
@@ -85,8 +85,8 @@ def leader_problem(
 
 def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
     """The problem of drained or paused nodes for which services wait."""
-    ordered = sorted(inactive, key=node_name)
-    names, is_one = abridged([*map(node_name, ordered)], MAX_NAMED), len(ordered) == 1
+    ordered = sorted(inactive, key=lambda node: node.display_name)
+    names, is_one = abridged([node.display_name for node in ordered], MAX_NAMED), len(ordered) == 1
     state = " or ".join(sorted({why_closed(node) for node in ordered}))
     return Problem(
         id=INACTIVE_PROBLEM_ID,
@@ -105,7 +105,7 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
 
 def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPlan | None) -> Problem | None:
     """Why a node runs no tasks. ``stranded`` are its volumes with the data of slots."""
-    name, status = node_name(node), node.status
+    name, status = node.display_name, node.status
     if node.description.engine_error and not status.is_away:
         remedy = f"Start Docker on {name} with 'systemctl start docker', or see 'journalctl -u docker' there."
         title, cause = f"Docker does not work on node {name}", "The node's daemon cannot use its engine."
@@ -170,7 +170,7 @@ def _if_gone(
 def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) -> Iterator[Problem]:
     """What is wrong with a node that is not down. ``is_unreachable``: it is a manager that the leader does not
     reach."""
-    about, name = node.description, node_name(node)
+    about, name = node.description, node.display_name
     if node.status.is_suspect:
         cause = "The managers get no heartbeats from it. It keeps its tasks for now, as its host may only be slow."
         remedy = f"Check the load, the memory and the network of {name}."
@@ -210,7 +210,7 @@ def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Probl
     usual_s = usual_offset_s(offsets_s.values())
     for node_id, offset_s in offsets_s.items():
         if abs(ahead_s := offset_s - usual_s) > MAX_SKEW_S and (node := view.nodes.get(node_id)) is not None:
-            name, way = node_name(node), "ahead of" if ahead_s > 0 else "behind"
+            name, way = node.display_name, "ahead of" if ahead_s > 0 else "behind"
             yield _problem(
                 node,
                 "/clock",
@@ -257,7 +257,7 @@ def _problem(
         id=f"node/{node.id}{aspect}",
         severity=severity,
         kind="node",
-        name=node_name(node),
+        name=node.display_name,
         title=title,
         since=since,
         cause=cause,

@@ -8,7 +8,7 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.volume import ForeignUse
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.moved_out import can_move_out, is_used_by_compose
 from pyswarm.manager.resources.volume_records.outdated import outdated_copies
@@ -32,7 +32,7 @@ def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse
 
 
 def _problem(node: Node, name: str, containers: Sequence[str]) -> Problem:
-    hostname = node_name(node)
+    hostname = node.display_name
     named = abridged([one_line(container, _MAX_NAME_CHARS) for container in containers], MAX_NAMED)
     users = f"Container {named} uses" if len(containers) == 1 else f"Containers {named} use"
     remedy = f"Remove {named} on {hostname} with 'docker rm --force'."

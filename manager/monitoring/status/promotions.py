@@ -6,7 +6,6 @@ from datetime import datetime, timedelta
 from pyswarm.common.types import NodeRole, NodeState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name
 
 #: A promotion takes seconds.
 _USUAL_TIME = timedelta(seconds=40)
@@ -34,7 +33,7 @@ def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetim
             and not node.description.role_error
             and now - since > _USUAL_TIME
         ):
-            name = node_name(node)
+            name = node.display_name
             yield Problem(
                 id=f"node/{node.id}/role",
                 severity=Severity.WARNING,

@@ -42,7 +42,7 @@ from pyswarm.manager.monitoring.status.tunnels import FailedPath, tunnel_problem
 from pyswarm.manager.monitoring.status.unprotected import unprotected
 from pyswarm.manager.monitoring.status.unrestorable import unrestorable_problems
 from pyswarm.manager.monitoring.status.unsent import unsent_problems
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.monitoring.status.zones import zone_problems
 from pyswarm.manager.resources.domains.availability import Availability
 from pyswarm.manager.resources.volume_records.stranded import stranded_volumes
@@ -141,7 +141,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
         unprotected=unprotected(view, {each.id for each in problems}),
         open_ports=open_ports(view),
-        reboot_required=tuple(sorted(node_name(node) for node in view.nodes.values() if _awaits_reboot(node))),
+        reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
         host_loss=swarm_summary(facts.loss_plans),
     )
 
@@ -324,7 +324,7 @@ def firewall_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem
     """``faults`` has what each node has reported, by its id. Commands to paste are never taken from a node."""
     for node_id, fault in faults.items():
         if (node := view.nodes.get(node_id)) is not None and node.status.state is NodeState.READY:
-            name = node_name(node)
+            name = node.display_name
             yield Problem(
                 id=f"network/{node_id}/firewall",
                 severity=Severity.ERROR,

@@ -22,7 +22,7 @@ from pyswarm.manager.monitoring.status.slots import (
     schedule_troubles,
     slot_troubles,
 )
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.tasks.orchestrator import plan_rollback as rollback
 from pyswarm.manager.tasks.orchestrator.details import ended_unasked
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -127,7 +127,7 @@ def _problem(
 
 def _failure(view: View, service: Service, task: Task, *, is_repeated: bool) -> Explanation:
     node = view.nodes.get(task.node_id)
-    return explain_failure(service, task, node_name(node) if node else "a removed node", is_repeated=is_repeated)
+    return explain_failure(service, task, node.display_name if node else "a removed node", is_repeated=is_repeated)
 
 
 def _explain(
@@ -142,12 +142,12 @@ def _explain(
         node = view.nodes.get(task.node_id)
         remedy = (
             f"Run {quoted_command('docker unpause', task.container_name)} on "
-            f"{node_name(node) if node else 'its host'}."
+            f"{node.display_name if node else 'its host'}."
         )
         return Explanation("has a paused task", f"Task {task.name} gets no new connections.", remedy)
     if trouble.symptom is Symptom.NO_IMAGE:
         node = view.nodes.get(task.node_id)
-        host = node_name(node) if node else "its host"
+        host = node.display_name if node else "its host"
         return Explanation(
             "has no running task, and waits for its image",
             f"Task {task.name} is still preparing on {host}, which needs the image {service.spec.image}.",

@@ -9,11 +9,9 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.types.sync_status import Condition, SyncStatus
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.groups import Group, Groups
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle, takes_quorum
 
@@ -80,7 +78,7 @@ def _problem(view: View, volume: Volume, status: SyncStatus, found: _Finding) ->
 
 
 def _waiting(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
-    primary, standby = hostname_of(view, volume), name_of_node(view, standby_id(volume))
+    primary, standby = hostname_of(view, volume), view.nodes.display_name(standby_id(volume))
     condition = status.condition
     if condition is Condition.FAILING_OVER:
         return _Finding(f"is failing over to {standby}", "Its standby has every write.", "Wait a few seconds.")
@@ -120,7 +118,7 @@ def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
 
 
 def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
-    standby, condition = name_of_node(view, standby_id(volume)), status.condition
+    standby, condition = view.nodes.display_name(standby_id(volume)), status.condition
     inspect = (command_line("pyswarm volume inspect", volume_ref(view, volume)),)
     what, replaced = "has no current standby", "After 5 minutes, another node gets a copy."
     if condition is Condition.RESYNCHRONIZING:
@@ -145,9 +143,8 @@ def _without_quorum(view: View, volume: Volume, lost_managers: Collection[str]) 
     """No leader has stored what became of the volume."""
     for node_id, effect in _effects(volume):
         if node_id in lost_managers:
-            cause = (
-                f"If the host {name_of_node(view, node_id)} is lost, {effect} until the managers have a quorum."
-            )
+            hostname = view.nodes.display_name(node_id)
+            cause = f"If the host {hostname} is lost, {effect} until the managers have a quorum."
             return _Finding("may be waiting", cause, "Bring back the managers.")
     return None
 
@@ -171,7 +168,7 @@ def _at_risk(view: View, group: Group) -> _Finding | None:
         return _Finding("would not fail over by itself", cause, remedy, commands)
     for node_id, effect in _effects(volume):
         if takes_quorum(view, node_id):
-            cause = f"Without {name_of_node(view, node_id)} the managers have no quorum, so {effect}."
+            cause = f"Without {view.nodes.display_name(node_id)} the managers have no quorum, so {effect}."
             return _Finding(
                 "needs three managers", cause, "Promote or add nodes until there are three.", _promote(view)
             )
@@ -185,7 +182,9 @@ def _update(view: View, volume: Volume) -> str:
 def _promote(view: View) -> tuple[str, ...]:
     needed = 3 - len(view.nodes.managers())
     ready = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
-    workers = sorted((node for node in ready if node.spec.role is NodeRole.WORKER), key=node_name)[:needed]
+    workers = sorted(
+        (node for node in ready if node.spec.role is NodeRole.WORKER), key=lambda node: node.display_name
+    )[:needed]
     if len(workers) != needed:
         return ()
     return (command_line("pyswarm node promote", *(view.nodes.ref_of(worker.id) for worker in workers)),)

@@ -10,7 +10,7 @@ from pyswarm.common.types import NodeState
 from pyswarm.common.types.paths import PathKind
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 
 #: Beyond so many hosts, the fault is in the network as a whole, and naming more of them does not help.
 MAX_BLAMED = 5
@@ -32,12 +32,12 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
         counts = Counter(node_id for path in left for node_id in (path.source, path.target))
         if not counts:
             return
-        blamed = min(counts, key=lambda node_id: (-counts[node_id], node_name(ready[node_id])))
+        blamed = min(counts, key=lambda node_id: (-counts[node_id], ready[node_id].display_name))
         paths = [path for path in left if blamed in (path.source, path.target)]
         left = [path for path in left if blamed not in (path.source, path.target)]
         ends = {node_id for path in paths for node_id in (path.source, path.target)}
-        name = node_name(ready[blamed])
-        peers = abridged(sorted(node_name(ready[node_id]) for node_id in ends - {blamed}), MAX_NAMED)
+        name = ready[blamed].display_name
+        peers = abridged(sorted(ready[node_id].display_name for node_id in ends - {blamed}), MAX_NAMED)
         problem = Problem(
             id=f"network/{blamed}",
             severity=Severity.ERROR,

@@ -10,7 +10,7 @@ from pyswarm.common.types.status import Unprotected
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records.copies import is_lost
 from pyswarm.manager.resources.volume_records.mounts import unrecorded_binds
 from pyswarm.manager.resources.volume_records.outdated import is_unsent
@@ -44,7 +44,7 @@ def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
         if not found.copies:
             yield Unprotected(
                 kind="volume",
-                hostname=node_name(view.nodes.find(volume.node_id)),
+                hostname=view.nodes.find(volume.node_id).display_name,
                 name=volume.spec.name,
                 services=tuple(sorted({claim.service_name for claim in volume.claims})),
                 remedy=_REMEDIES.get(found.problem) or f"To back it up: {_schedule_command(view, volume)}",
@@ -69,7 +69,7 @@ def _paths(view: View) -> Iterator[Unprotected]:
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)
             for node in filter(None, (view.nodes.get(task.node_id) for task in tasks)):
                 hostnames, services = users.setdefault(path, (set(), set()))
-                hostnames.add(node_name(node))
+                hostnames.add(node.display_name)
                 services.add(service.spec.name)
     for path, (hostnames, services) in users.items():
         yield Unprotected(

@@ -8,7 +8,7 @@ from pyswarm.common.types import Node
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.common.volumes.names import is_path, on_host
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import MAX_NAMED, node_name
+from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects.data import shown
 from pyswarm.manager.volume_data.projects.unsent import (
@@ -47,9 +47,9 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
         id=f"volume/{waiting[0].source.id}/unsent",
         severity=Severity.WARNING,
         kind="volume",
-        name=on_host(node_name(node), names[0]),
+        name=on_host(node.display_name, names[0]),
         title=(
-            f"{subject} {abridged(names, MAX_NAMED)} on {node_name(node)} {verb} writes that "
+            f"{subject} {abridged(names, MAX_NAMED)} on {node.display_name} {verb} writes that "
             f"{abridged(sorted(continued), MAX_NAMED)} may lack"
         ),
         cause="A failover has continued on another host from an older copy. Nothing merges the two.",
@@ -82,5 +82,5 @@ def _removal(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
     if paths := [name for name in names if is_path(name)]:
         spared = ", ".join(path for copy in copies for path in spared_paths(view, copy))
         exception = f", except for {spared}" if spared else ""
-        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node_name(node)}{exception}")
+        ways.append(f"delete the files in {abridged(paths, MAX_NAMED)} on {node.display_name}{exception}")
     return " and ".join(ways)

@@ -13,7 +13,7 @@ from pyswarm.common.values.sizes import human_bytes
 from pyswarm.common.volumes.names import on_host
 from pyswarm.common.volumes.settings import has_snapshots
 from pyswarm.manager.consensus.state import View
-from pyswarm.manager.monitoring.status.wording import node_name, sentence
+from pyswarm.manager.monitoring.status.wording import sentence
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.backups import defaults, protection, records
@@ -47,8 +47,8 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
         id=f"volume/{volume.id}",
         severity=Severity.ERROR if is_full else Severity.WARNING,
         kind="volume",
-        name=on_host(node_name(node), name),
-        title=f"Volume {name} on {node_name(node)} is {'full' if is_full else 'nearly full'}",
+        name=on_host(node.display_name, name),
+        title=f"Volume {name} on {node.display_name} is {'full' if is_full else 'nearly full'}",
         cause=f"{used} of its {human_bytes(size_bytes)} is used{', so writes fail' if is_full else ''}.",
         remedy="Grow the volume, which needs no restart, or delete files in it.",
         commands=(command_line("pyswarm volume update", option("--size", f"{2 * size_bytes // _MIB}M"), ref),),
@@ -145,8 +145,8 @@ def _schedule_problem(
         id=f"backup/{volume.id}/schedule",
         severity=Severity.WARNING,
         kind="backup",
-        name=on_host(node_name(node), volume.spec.name),
-        title=f"Volume {volume.spec.name} on {node_name(node)} {what}",
+        name=on_host(node.display_name, volume.spec.name),
+        title=f"Volume {volume.spec.name} on {node.display_name} {what}",
         cause=cause,
         remedy=remedy,
         commands=commands,
@@ -159,8 +159,8 @@ def _backup_problem(view: View, node: Node, volume: Volume, what: str, cause: st
         id=f"backup/{volume.id}",
         severity=Severity.WARNING,
         kind="backup",
-        name=on_host(node_name(node), name),
-        title=f"The backup of volume {name} on {node_name(node)} {what}",
+        name=on_host(node.display_name, name),
+        title=f"The backup of volume {name} on {node.display_name} {what}",
         since=since,
         cause=cause,
         remedy="Check the backup store and the node's free space, then make a backup.",
@@ -182,7 +182,7 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         id=f"volume/{volume.id}/standby",
         severity=Severity.WARNING,
         kind="volume",
-        name=on_host(node_name(node), name),
+        name=on_host(node.display_name, name),
         title=title,
         since=state.copied_at,
         cause=f"The copy was not made: {cause}. {risk}",

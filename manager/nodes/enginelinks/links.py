@@ -92,7 +92,7 @@ class EngineLinks:
     async def connect(self, node_id: str, sock: socket.socket, *, for_user: bool) -> None:
         """Connects ``sock`` with the node's engine, and returns when both directions have ended. Raises
         Unavailable if nothing came back from there."""
-        link, name = self._links.get(node_id), self._name(node_id)
+        link, name = self._links.get(node_id), self._store.view.nodes.display_name(node_id)
         if link is None:
             raise Unavailable(f"the connection to node {name} has ended; try again")
         if len(self._connections) >= MAX_CONNECTIONS:
@@ -121,10 +121,6 @@ class EngineLinks:
             del self._connections[connection_id]
         if connection.failure:
             raise Unavailable(f"node {name}: {connection.failure}")
-
-    def _name(self, node_id: str) -> str:
-        node = self._store.view.nodes.get(node_id)
-        return (node.description.hostname if node is not None else "") or node_id
 
     # --- what nodes call ---
 

@@ -9,7 +9,7 @@ MAX_REASONS = 20
 
 def incomplete(view: View, absent: Iterable[str], failures: Mapping[str, str], unplaced: Iterable[str]) -> str:
     """One line in Docker's words; empty when nothing is missing. ``failures`` are by task."""
-    reasons = [f"node {_hostname(view, node_id)} is not available" for node_id in sorted(absent)]
+    reasons = [f"node {view.nodes.display_name(node_id)} is not available" for node_id in sorted(absent)]
     reasons += [f"task {_name(view, task_id)}: {text}" for task_id, text in sorted(failures.items())]
     reasons += [f"task {task_id} has not been scheduled" for task_id in sorted(unplaced)]
     if not reasons:
@@ -21,11 +21,6 @@ def incomplete(view: View, absent: Iterable[str], failures: Mapping[str, str], u
         "warning: incomplete log stream. some logs could not be retrieved for the following reasons: "
         + ", ".join(shown)
     )
-
-
-def _hostname(view: View, node_id: str) -> str:
-    node = view.nodes.get(node_id)
-    return (node.description.hostname if node is not None else "") or node_id
 
 
 def _name(view: View, task_id: str) -> str:

@@ -102,7 +102,7 @@ def _check_free(
     if port.publish_mode == "host":
         return  # the scheduler looks for a node where the port is free
     if (node := listeners.get(f"{port.protocol}/{number}")) is not None:
-        name = node.description.hostname or node.id
+        name = node.display_name
         raise _refused(
             f"port '{number}' is already in use on host '{name}', which listens on it ({port.protocol})"
         )

@@ -85,7 +85,7 @@ def _choose_mtu(view: View, network: Network, transport: NetworkTransport) -> in
     if narrow is None:
         return int(wanted) if is_number(wanted) else network.mtu - tunnel_bytes
     room_bytes = narrow.description.mtu - tunnel_bytes
-    between = f"{'encrypted ' if tunnel_bytes else ''}packets between host {_name_of(narrow)} and others"
+    between = f"{'encrypted ' if tunnel_bytes else ''}packets between host {narrow.display_name} and others"
     if not is_number(wanted):
         if room_bytes < MIN_MTU:
             raise InvalidArgument(f"{between} have room for {room_bytes} bytes, and a network needs {MIN_MTU}")
@@ -131,7 +131,7 @@ def check_subnet(view: View, config: IPAMConfig, visible: View | None = None) ->
         for addr in _addresses_of(node.underlay_addr, node.status.addr, node.data_path_addr):
             if addr in subnet:
                 raise InvalidArgument(
-                    f"{_OVERLAP}: {subnet} contains {addr}, the address of node {_name_of(node)}"
+                    f"{_OVERLAP}: {subnet} contains {addr}, the address of node {node.display_name}"
                 )
     return subnet
 
@@ -140,12 +140,8 @@ def _route_into(view: View, subnet: IPv4Network) -> str:
     """Describes the route of a host that ``subnet`` would take over; empty if there is none."""
     for node in view.nodes.values():
         if route := overlapping_route(subnet, node.description.routes):
-            return f"{subnet} overlaps with {route.described_for(f'host {_name_of(node)}')}"
+            return f"{subnet} overlaps with {route.described_for(f'host {node.display_name}')}"
     return ""
-
-
-def _name_of(node: Node) -> str:
-    return node.description.hostname or node.id
 
 
 def parse_subnet(text: str, what: str = "subnet", longest: int = LONGEST_PREFIX) -> IPv4Network:

@@ -110,5 +110,5 @@ def require_capable(node: Node, network: Network) -> None:
     if read_by(node.description) < features.TRANSPORTS:
         why = "upgrade pyswarm there"
     if why:
-        name = node.description.hostname or node.id
+        name = node.display_name
         raise FailedPrecondition(f"{name} cannot run the {network.transport} network {network.spec.name}: {why}")

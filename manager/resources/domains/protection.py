@@ -66,5 +66,5 @@ def password_warnings(view: View, secret: Secret | Config) -> Iterator[str]:
 def unreachable_proxies(view: View, consequence: str) -> Iterator[str]:
     """The warning for hosts that do not learn of a change."""
     nodes = [node for node in view.nodes.values() if may_run_proxy(node) and node.status.is_away]
-    if away := sorted(node.description.hostname or node.id for node in nodes):
+    if away := sorted(node.display_name for node in nodes):
         yield f"{abridged(away)} cannot be reached: if the proxy still runs there, it {consequence}"

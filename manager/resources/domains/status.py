@@ -126,7 +126,7 @@ def why_proxies(nodes: Sequence[Node]) -> Iterator[DomainProblem]:
         yield DomainProblem(DomainState.UNAVAILABLE, "no host runs the proxy", hint=hint)
     failing: dict[str, list[str]] = {}
     for node in hosts:
-        failing.setdefault(node.description.proxy_error, []).append(node.description.hostname or node.id)
+        failing.setdefault(node.description.proxy_error, []).append(node.display_name)
     state = DomainState.WARNING if failing.pop("", None) else DomainState.UNAVAILABLE
     for error in sorted(failing, key=lambda error: (-len(failing[error]), error))[:_MAX_PROXY_ERRORS]:
         yield DomainProblem(state, f"the proxy does not run on {abridged(sorted(failing[error]))}", error)
@@ -140,9 +140,7 @@ def _why_releases(service: Service, nodes: Sequence[Node], protected_names: Set[
     else:
         return
     hosts = _proxy_hosts(nodes)
-    if old := sorted(
-        n.description.hostname or n.id for n in hosts if read_by(n.description) < features.DOMAIN_OPTIONS
-    ):
+    if old := sorted(n.display_name for n in hosts if read_by(n.description) < features.DOMAIN_OPTIONS):
         state = DomainState.WARNING if len(old) < len(hosts) else DomainState.UNAVAILABLE
         text = f"it is not served by {abridged(old)}, whose release {lack}"
         yield DomainProblem(state, text, hint="upgrade pyswarm there")

@@ -227,7 +227,7 @@ class VolumeIndex:
 def _host(volume: Volume, find: Callable[[str], Node | None]) -> str:
     """The host name of a volume's node, or else its id."""
     if (node := find(volume.node_id)) is not None:
-        return node.description.hostname or volume.node_id
+        return node.display_name
     return (volume.removed_node.hostname if volume.removed_node is not None else "") or volume.node_id
 
 

@@ -79,7 +79,7 @@ def zone_warnings(zone: Zone, nodes: Collection[Node]) -> Iterator[ZoneWarning]:
             remedy = "remove that at your DNS provider if the swarm should serve the name"
         yield ZoneWarning(name, f"Domain {name} points elsewhere", cause, remedy)
     lacking = [node for node in nodes if is_wanted(node) and not address_of(node, zone.name)]
-    if names := sorted(node.description.hostname or node.id for node in lacking):
+    if names := sorted(node.display_name for node in lacking):
         label = option("--label-add", f"{PUBLIC_ADDR_LABEL}=ADDRESS")
         first_ref = node_ref(min(lacking, key=name_of), nodes)
         yield ZoneWarning(

@@ -29,7 +29,7 @@ from pyswarm.common.types import (
     NodeState,
     timestamp,
 )
-from pyswarm.manager.access.audit import AuditedRequest, hostname_of
+from pyswarm.manager.access.audit import AuditedRequest
 from pyswarm.manager.ca.rotation import roots_for
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership, not_leader
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -376,7 +376,7 @@ class Dispatcher:
                 status = node.status.turned(NodeState.DOWN, LEFT_MESSAGE, tx.now)
                 tx.update(replace(node, status=status, description=replace(node.description, wireguard_key="")))
 
-        itself = Origin(f"node {hostname_of(self._store.view, node_id)}")
+        itself = Origin(f"node {self._store.view.nodes.display_name(node_id)}")
         try:
             with acting_for(AuditedRequest("LeaveNode", None, itself)):
                 await self._store.update(build, reason="node leaves")

@@ -74,6 +74,6 @@ def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:
     data-path address of one of ``nodes``."""
     if reads < features.DATA_PATH_ADDRS and (user := next((node for node in nodes if node.data_path_addr), None)):
         raise FailedPrecondition(
-            f"node {user.description.hostname or user.id} uses --data-path-addr, which the release of pyswarm on "
+            f"node {user.display_name} uses --data-path-addr, which the release of pyswarm on "
             "this host does not support: upgrade it, then join"
         )

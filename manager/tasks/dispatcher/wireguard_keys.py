@@ -32,7 +32,7 @@ def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription
     if holder is None:
         return given
     error = (
-        f"its WireGuard key {key} is a copy of that of node {holder.description.hostname or holder.id}; "
+        f"its WireGuard key {key} is a copy of that of node {holder.display_name}; "
         "have this node leave the swarm and join again"
     )
     return replace(given, wireguard_key="", wireguard_error=error)

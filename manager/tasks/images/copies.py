@@ -226,7 +226,7 @@ class _Search:
         """The names of the nodes that have not answered, and still may. Without a ``key``, only managers count."""
         nodes = self._queries.awaited(self._answers[key].keys())
         wanted = (node for node in nodes if node.manager_status is not None or key)
-        return sorted(node.description.hostname or node.id for node in wanted)
+        return sorted(node.display_name for node in wanted)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
         """What these nodes have. Those that do not answer, or have an older release, count as having nothing."""
@@ -262,7 +262,7 @@ def _copies(replies: Mapping[str, ImageCopy], nodes: Table[Node]) -> Iterable[Im
     for node_id, copy in replies.items():
         node = nodes.get(node_id)
         if node is not None and (is_key(copy.key) or (copy.is_incomplete and not copy.key)):
-            yield replace(copy, node_id=node_id, hostname=node.description.hostname or node_id)
+            yield replace(copy, node_id=node_id, hostname=node.display_name)
 
 
 def _with_key(spec: ServiceSpec, key: str, architecture: str = "", *, rebuilt: bool = False) -> ServiceSpec:

@@ -195,7 +195,7 @@ class _Planner:
             arrivals[node_id] = ImageArrival(state=COMING)
             size_bytes = max(self._sizes_bytes.get(each, 0) for each in needed_as(image.name, image.key))
             self.orders.setdefault(node_id, []).append(replace(image, size_bytes=size_bytes))
-        hostname = self._nodes[node_id].description.hostname or node_id
+        hostname = self._nodes[node_id].display_name
         self.shown[node_id, image.key or image.name] = replace(
             arrivals[node_id], node_id=node_id, hostname=hostname, name=image.name, key=image.key
         )

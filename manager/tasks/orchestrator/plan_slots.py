@@ -87,7 +87,7 @@ class PlanContext:
     def node_name(self, task: Task) -> str:
         """The name of the task's node, or its id if the node is gone."""
         node = self.nodes.get(task.node_id)
-        return (node.description.hostname if node is not None else "") or task.node_id
+        return task.node_id if node is None else node.display_name
 
     def has_stopped(self, task: Task) -> bool:
         """Whether the slot's next task may start: this one ended, was never placed, its node is gone or down, or

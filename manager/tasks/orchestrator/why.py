@@ -45,7 +45,7 @@ def why_slot(
 
 
 def _on(node: Node | None) -> str:
-    return f" on {node.description.hostname or node.id}" if node is not None else ""
+    return f" on {node.display_name}" if node is not None else ""
 
 
 def last_failures(tasks: Sequence[Task]) -> str:

@@ -39,7 +39,7 @@ def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator
             return
         on_node[source.id].remove(task_to_move)
         on_node.setdefault(target.id, []).append(_count_move(task_to_move, target, snapshot))
-        old, new = (load.node.description.hostname or load.id for load in (source, target))
+        old, new = (load.node.display_name for load in (source, target))
         yield TaskMove(task_to_move.service_id, task_to_move.slot, task_to_move.name, old, new, target.id)
 
 

@@ -20,7 +20,6 @@ from pyswarm.manager.volume_data.backupstores import grant
 from pyswarm.manager.volume_data.backupstores.choice import keeps_backups
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.proto import jobs as actions
 
 _COPYING = "copying backups"
@@ -40,7 +39,7 @@ def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
     newest, target = batch.backups[0], batch.target
     spec = OperationSpec(
         kind=records.COPY,
-        name=f"backups of {newest.spec.name} to {name_of_node(tx.view, target.node_id)}",
+        name=f"backups of {newest.spec.name} to {tx.view.nodes.display_name(target.node_id)}",
         labels=newest.spec.labels,
         volumes=(lock_of(target.volume_id), lock_of(target.volume_id, target.node_id)),
         parent=parent,

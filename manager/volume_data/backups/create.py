@@ -21,7 +21,7 @@ from pyswarm.common.types.backup import (
     BackupSetOrder,
     BackupSetResult,
     BackupSpec,
-    ResticSnapshot,
+    Snapshot,
     Survey,
 )
 from pyswarm.common.types.backup_store import Repository, RepositoryAccess, RepositoryGrant
@@ -334,7 +334,7 @@ def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
 
 def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
     if not data.reports_pause:
-        result = BackupResult(snapshot=steps.decoded(answer, ResticSnapshot))
+        result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
     else:
         result = steps.decoded(answer, BackupResult)
         if data.survey is not None:
@@ -406,7 +406,7 @@ def _set_recorded(
     return steps.advanced(op, _RECORDING, waiting, result=ids, is_committed=True)
 
 
-def _warnings(result: BackupResult, snapshot: ResticSnapshot) -> Iterator[str]:
+def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
     if result.altered_count:
         yield (
             f"restic alters what is not UTF-8, so {result.altered_count} link(s) or attribute name(s) will not be "
@@ -417,7 +417,7 @@ def _warnings(result: BackupResult, snapshot: ResticSnapshot) -> Iterator[str]:
 
 
 def _record(
-    tx: Transaction, op: Operation, data: _Data, snapshot: ResticSnapshot, backup_set: dict[str, datetime]
+    tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot, backup_set: dict[str, datetime]
 ) -> Backup:
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):

@@ -18,7 +18,6 @@ from pyswarm.manager.volume_data.backups.schedule import latest_operations
 from pyswarm.manager.volume_data.backups.sets import SetIndex
 from pyswarm.manager.volume_data.backupstores.choice import free_bytes, is_elsewhere
 from pyswarm.manager.volume_data.operations.steps import EVICTION, completed
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 
 #: Nodes do not report smaller changes of their free space, so one that reports this much may have none.
 FULL_BYTES = 64 * MIB
@@ -61,7 +60,7 @@ def evict(tx: Transaction) -> None:
             is_full = free_bytes(tx.view, backup.repository.node_id) <= FULL_BYTES
             lost.setdefault((backup if is_full else evicted[0]).repository.node_id, []).append(backup)
     for node_id, backups in lost.items():
-        name = name_of_node(tx.view, node_id)
+        name = tx.view.nodes.display_name(node_id)
         spec = OperationSpec(kind=EVICTION, name=f"backups on {name}", volumes=(node_id,))
         warning = f"deleted {records.summary(backups)}, as the disk of {name} was full"
         tx.create(completed(Operation(id=new_id(), spec=spec, warnings=(warning,))))

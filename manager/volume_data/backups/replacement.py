@@ -51,7 +51,7 @@ from pyswarm.manager.volume_data.operations.restorability import (
     why_not_restorable,
 )
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
-from pyswarm.manager.volume_data.operations.targets import candidate_nodes, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import candidate_nodes, require_open
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.proto import jobs as actions
 from pyswarm.proto.jobs import JobKind
@@ -163,7 +163,7 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
         sender=source if isinstance(source, StreamEnd) else None,
     )
     locked = dict.fromkeys((volume.id, *(volume_id(node.id, each) for each in (name, incoming, kept))))
-    title = on_host(name_of_node(tx.view, node.id), name)
+    title = on_host(tx.view.nodes.display_name(node.id), name)
     spec = OperationSpec(kind=records.REPLACE, name=title, labels=stack, volumes=tuple(locked))
     running = steps.running_on(tx.view, volume.id)
     # Whatever waits for the lost node cannot succeed. A failover or a recovery can.
@@ -255,7 +255,7 @@ def _standby_in_the_way(view: View, volume: Volume) -> str:
 
 def _require_free(view: View, name: str, node_id: str) -> None:
     if volume_id(node_id, name) in view.volumes:
-        raise FailedPrecondition(f"{name_of_node(view, node_id)} has a volume {name} of its own")
+        raise FailedPrecondition(f"{view.nodes.display_name(node_id)} has a volume {name} of its own")
 
 
 def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
@@ -364,7 +364,7 @@ def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> 
 
 def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait:
     if data.node_id in view.nodes and is_gone(view, data.node_id):
-        return Wait(f"{name_of_node(view, data.node_id)}, which is down")
+        return Wait(f"{view.nodes.display_name(data.node_id)}, which is down")
 
     def again(reason: str) -> Operation:
         if data.swap_attempts + 1 >= MAX_SWAP_ATTEMPTS:
@@ -420,7 +420,7 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
         stops=(),
         result=""
         if former is FormerData.MISSING
-        else on_host(name_of_node(tx.view, data.node_id), data.swap.kept),
+        else on_host(tx.view.nodes.display_name(data.node_id), data.swap.kept),
         warnings=warnings,
     )
 
@@ -474,7 +474,7 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         if data.is_standby_last_copy and (name := result_of(actions.RELEASE_REPLICA, results[0])):
-            ref = on_host(name_of_node(tx.view, node_id), one_line(name, _MAX_NAME_CHARS))
+            ref = on_host(tx.view.nodes.display_name(node_id), one_line(name, _MAX_NAME_CHARS))
             return replace(
                 following, warnings=(*op.warnings, f"the standby of the replaced data is kept as {ref}")
             )

@@ -61,7 +61,7 @@ def begin(
     """
     steps.require_upgraded(node)
     require_paths(tx.view, node, [spec.name])
-    name = on_host(node.description.hostname or node.id, spec.name)
+    name = on_host(node.display_name, spec.name)
     if (lost := tx.view.volumes.get(replaces)) is not None and tx.can_store(features.OUTDATED_COPIES):
         spec = replace(spec, labels=spec.labels | epoch_label(lost.uid, successor_epoch(lost), spec.name))
         node_ids = tuple(sorted({*lost.replication.restore_node_ids, node.id}))

@@ -28,7 +28,7 @@ from pyswarm.manager.volume_data.operations import move, steps, switchover
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.replicas import age_s, promote_order, promoted
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
-from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.proto import jobs as actions
 
 KIND = "failover"
@@ -48,7 +48,7 @@ def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
     if waiting := _waiting(view, volume, now):
         return FailoverPlan(
             source=hostname_of(view, volume),
-            target=name_of_node(view, volume.replication.any_standby_id),
+            target=view.nodes.display_name(volume.replication.any_standby_id),
             source_is_up=True,
             volumes=tuple(FailoverVolume(name=each.spec.name, is_synchronous=True) for each in waiting),
             stays=True,

@@ -98,7 +98,7 @@ class JobRunner:
             if node is None:
                 raise FailedPrecondition(f"node {name} was removed from the swarm")
             require_upgraded(node)
-            name, waits_for = node.description.hostname or node.id, ""
+            name, waits_for = node.display_name, ""
             try:
                 status = await self._queries.ask(node.id, RUN_JOB, self._job_order(order, key, sequence))
                 heard_s = self._clock.monotonic()

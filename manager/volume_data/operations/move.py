@@ -33,7 +33,6 @@ from pyswarm.manager.volume_data.operations.path_targets import making_room, not
 from pyswarm.manager.volume_data.operations.restorability import recorded_inside
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait, advanced, result_of
 from pyswarm.manager.volume_data.operations.targets import (
-    name_of_node,
     require_movable,
     require_open,
     require_target,
@@ -92,10 +91,10 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
     for each in copied:
         tx.update(replace(each, uid=each.uid or new_id()))
     switchover.aim_at(tx, synchronous, target.id)
-    names, source = [each.spec.name for each in volumes], name_of_node(tx.view, volume.node_id)
+    names, source = [each.spec.name for each in volumes], tx.view.nodes.display_name(volume.node_id)
     spec = OperationSpec(
         kind="move",
-        name=f"{on_host(source, ','.join(names))} to {name_of_node(tx.view, target.id)}",
+        name=f"{on_host(source, ','.join(names))} to {tx.view.nodes.display_name(target.id)}",
         labels=volume.spec.labels,
         volumes=tuple(volume_id(node_id, name) for node_id in (volume.node_id, target.id) for name in names),
         parent=parent,
@@ -334,7 +333,7 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
         )
 
     def lost(reason: str) -> Operation:
-        old = on_host(name_of_node(view, move.source_id), move.volumes[0].name)
+        old = on_host(view.nodes.display_name(move.source_id), move.volumes[0].name)
         return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
 
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
@@ -356,7 +355,7 @@ def _why(task: Task) -> str:
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
-    source, target = name_of_node(view, move.source_id), name_of_node(view, move.target_id)
+    source, target = view.nodes.display_name(move.source_id), view.nodes.display_name(move.target_id)
     removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
     names = [moved.name for moved in removed.volumes]
     left = (on_host(source, each.name) for each in move.volumes if is_path(each.name))

@@ -16,7 +16,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.groups import Group, Groups, Slot
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
-from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 
 
 def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
@@ -89,7 +89,7 @@ def set_port_host(tx: Transaction, service_ids: Iterable[str], node_id: str) -> 
 
 def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
     """Gives the services of a node other port hosts, once its volumes have moved. Returns notes for the user."""
-    view, hostname = tx.view, name_of_node(tx.view, node_id)
+    view, hostname = tx.view, tx.view.nodes.display_name(node_id)
     groups = labelled_groups(view, Groups(view.services.values(), view.volumes.values()), node_id)
     capacity = TargetCapacity(view, view.nodes.values())
     placed = [(group, group.volumes[0].node_id) for group in groups if group.volumes]

@@ -62,7 +62,7 @@ def why_not_restorable(
 ) -> RestoreRefusal | None:
     """Returns why the node cannot take ``size_bytes`` of data at the path, or None if it can. ``replaces`` says
     that the user has asked for present data to be replaced."""
-    hostname = node.description.hostname or node.id
+    hostname = node.display_name
     ref, info = on_host(hostname, path), reports.get(volume_id(node.id, path))
     record = view.volumes.get(volume_id(node.id, path)) if replaces else None
     if record is not None and (inner := recorded_inside(view, node.id, path)):
@@ -179,7 +179,7 @@ def room_for(source: object, *, has_other_places: bool = False) -> int:
 def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
     """Raises FailedPrecondition if the swarm must not have the node write to the paths among ``names``. This is
     the part of ``why_not_restorable`` that needs no answer of the node."""
-    hostname, policy = node.description.hostname or node.id, policy_of(view.cluster)
+    hostname, policy = node.display_name, policy_of(view.cluster)
     for path in filter(is_path, names):
         steps.require_upgraded(node, features.HOST_PATHS)
         limits = constraints.readable(tuple(policy.nodes.get("bind", ())))

@@ -127,7 +127,7 @@ def require_idle(view: View, volume_id: str) -> None:
 def require_upgraded(node: Node, needed_format: int = features.VOLUME_JOBS) -> None:
     """Raises FailedPrecondition for a node whose release does no jobs, or not those of a later feature."""
     if read_by(node.description) < needed_format:
-        name = node.description.hostname or node.id
+        name = node.display_name
         raise FailedPrecondition(f"{name} runs an earlier release of pyswarm: upgrade it first")
 
 

@@ -19,7 +19,6 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.copies import has_current_standby, volume_ref
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 from pyswarm.manager.volume_data.operations.steps import Wait, running_on
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 
@@ -63,11 +62,13 @@ def require_movable(view: View, volumes: Sequence[Volume], target: Node) -> None
             raise FailedPrecondition(_standby_error(view, volume))
     new = [each for each in volumes if each.is_on_drbd and standby_id(each) != target.id]
     if new and (reason := why_incapable(target) or why_no_room(target, [each.settings for each in new])):
-        raise FailedPrecondition(f"{name_of_node(view, target.id)} cannot get volume {new[0].spec.name}: {reason}")
+        raise FailedPrecondition(
+            f"{view.nodes.display_name(target.id)} cannot get volume {new[0].spec.name}: {reason}"
+        )
 
 
 def _standby_error(view: View, volume: Volume) -> str:
-    hostname = name_of_node(view, standby_id(volume))
+    hostname = view.nodes.display_name(standby_id(volume))
     return f"the standby of volume {volume.spec.name} on {hostname} does not work: {status_of(volume).detail}"
 
 
@@ -82,7 +83,7 @@ def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, si
     for volume in volumes:
         for node_id in (volume.node_id, target_id):
             if is_gone(view, node_id):
-                raise FailedPrecondition(f"{name_of_node(view, node_id)} is down")
+                raise FailedPrecondition(f"{view.nodes.display_name(node_id)} is down")
         status, is_there = status_of(volume), standby_id(volume) == target_id
         if is_there and state_of(volume).is_current:
             continue
@@ -104,7 +105,7 @@ def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
 def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
     """None once the volumes have left their node. Raises FailedPrecondition if they stay."""
     for volume in filter(None, map(view.volumes.get, volume_ids)):
-        state, standby = state_of(volume), name_of_node(view, standby_id(volume))
+        state, standby = state_of(volume), view.nodes.display_name(standby_id(volume))
         if is_gone(view, standby_id(volume)):
             raise FailedPrecondition(f"{standby} is down")
         if state.intent is Intent.FORCE:

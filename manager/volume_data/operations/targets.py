@@ -48,7 +48,7 @@ class TargetCapacity:
             return ""
         owner = filters.owner(failed)
         names = sorted(service.spec.name for service in ([owner] if owner else group.services.values()))
-        return f"{', '.join(names)} could not run on {name_of_node(self._view, node_id)}: {failed.explain(1)}"
+        return f"{', '.join(names)} could not run on {self._view.nodes.display_name(node_id)}: {failed.explain(1)}"
 
     def take(self, group: Group, node_id: str) -> None:
         """Counts the group on the node, for the groups that are asked about later."""
@@ -127,12 +127,6 @@ def _remedy(service: Service) -> str:
     )
 
 
-def name_of_node(view: View, node_id: str) -> str:
-    """A node's host name, or else its id."""
-    node = view.nodes.get(node_id)
-    return (node.description.hostname if node is not None else "") or node_id
-
-
 def require_movable(view: View, group: Group) -> None:
     """Raises FailedPrecondition unless the node of the group's first volume can send those that it has, and all
     their tasks would follow them."""
@@ -147,7 +141,7 @@ def require_movable(view: View, group: Group) -> None:
 
 def require_target(view: View, group: Group, node: Node) -> None:
     """Raises FailedPrecondition unless the node can take those volumes, and run the group's tasks."""
-    first, hostname = group.volumes[0], name_of_node(view, node.id)
+    first, hostname = group.volumes[0], view.nodes.display_name(node.id)
     if node.id == first.node_id:
         raise FailedPrecondition(f"volume {first.spec.name} is on {hostname} already")
     if is_gone(view, node.id):

@@ -23,7 +23,6 @@ from pyswarm.manager.resources.volume_records.outdated import is_unsent, origina
 from pyswarm.manager.resources.volume_records.paths import paths_on
 from pyswarm.manager.volume_data.backups.sets import by_writers
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 
 
 class UnsentCopy(NamedTuple):
@@ -90,7 +89,7 @@ def _renamed_copies(view: View, node_id: str, listed_names: Iterable[str]) -> It
             source = Volume(id=volume_id(node_id, name), node_id=node_id, spec=VolumeSpec(name=name))
         if not is_unsent(source):
             continue
-        ref = on_host(name_of_node(view, node_id), name)
+        ref = on_host(view.nodes.display_name(node_id), name)
         named = volumes_named(view, original_name(name))
         candidates = [UnsentCopy(volume, source, volume.replication.unsent == ref) for volume in named]
         candidates = [copy for copy in candidates if not copy.volume.settings.is_cache]
@@ -119,7 +118,7 @@ def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
     """Returns why the data cannot return together, whichever copies are chosen, or an empty text."""
     node_id = unsent.copies[0].source.node_id
-    hostname = name_of_node(view, node_id)
+    hostname = view.nodes.display_name(node_id)
     for copy in unsent.copies:
         if copy.is_guess:
             return f"several hosts have data in {copy.volume.spec.name}"

@@ -16,7 +16,6 @@ from pyswarm.manager.resources.volume_records.outdated import with_own_copy
 from pyswarm.manager.resources.volume_records.relocation import with_other_data
 from pyswarm.manager.volume_data.backups.defaults import has_own_interval
 from pyswarm.manager.volume_data.operations.handover import hand_over
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 
 
 def may_be_cache(volume: Volume, group: Group) -> bool:
@@ -39,7 +38,7 @@ def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:
     if not lost.settings.is_cache:
         raise FailedPrecondition(f"volume {name} is no cache any more")
     if node_id not in tx.view.nodes or volume_id(node_id, name) in tx.view.volumes:
-        raise FailedPrecondition(f"{name_of_node(tx.view, node_id)} cannot take it any more: try again")
+        raise FailedPrecondition(f"{tx.view.nodes.display_name(node_id)} cannot take it any more: try again")
     outdated = with_own_copy(tx, lost)
     moved = with_other_data(tx, hand_over(tx, lost, node_id, Replication(epoch=successor_epoch(lost))))
     tx.update(replace(moved, has_data=False, is_labelled=False, outdated=outdated))

@@ -40,7 +40,7 @@ from pyswarm.manager.volume_data.operations.restorability import (
 )
 from pyswarm.manager.volume_data.operations.steps import require_upgraded, running_on
 from pyswarm.manager.volume_data.operations.switchover import status_of
-from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.manager.volume_data.recovery.caches import may_be_cache
 from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
@@ -221,8 +221,8 @@ class GroupPlanner:
         view, name = self._view, volume.spec.name
         if copies := self.copies(volume):
             cause = (
-                f"volume {name} has no backup, and its standby is on {name_of_node(view, copies[0].node_id)} "
-                f"while the volumes that it is used with continue on {name_of_node(view, target_id)}"
+                f"volume {name} has no backup, and its standby is on {view.nodes.display_name(copies[0].node_id)} "
+                f"while the volumes that it is used with continue on {view.nodes.display_name(target_id)}"
             )
         else:
             has_any = copies_of(view, volume, self._backups.get(volume.uid, ()))
@@ -259,7 +259,7 @@ class GroupPlanner:
         the fewest volumes. With ``may_wait``, one without room for the tasks is better than none."""
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
-            hosts = " and ".join(sorted(name_of_node(self._view, node_id) for node_id in required))
+            hosts = " and ".join(sorted(self._view.nodes.display_name(node_id) for node_id in required))
             return LossObstacle(
                 cause=f"its volumes and their standbys are on {hosts}",
                 remedy="move them to one host with 'pyswarm volume move'",
@@ -301,7 +301,7 @@ class GroupPlanner:
             return next((refusal for refusal in refusals if refusal.is_unknown), refusals[0])
         if required:
             return LossObstacle(
-                cause=f"its group's other data is on {name_of_node(self._view, min(required))}",
+                cause=f"its group's other data is on {self._view.nodes.display_name(min(required))}",
                 remedy="choose that node",
             )
         return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")

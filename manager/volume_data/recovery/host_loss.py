@@ -32,7 +32,6 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.tasks.scheduler.plan import TaskPlacement
 from pyswarm.manager.volume_data.backupstores.choice import stores_of
 from pyswarm.manager.volume_data.operations.port_moves import is_held_on, labelled_groups, new_port_host
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
 
@@ -134,7 +133,7 @@ class LossPlanner:
         removed = (v.removed_node for group in groups for v in group.volumes if v.node_id == node_id)
         return HostLossPlan(
             node_id=node_id,
-            hostname=next((each.hostname for each in removed if each), name_of_node(self._view, node_id)),
+            hostname=next((each.hostname for each in removed if each), self._view.nodes.display_name(node_id)),
             is_down=is_gone(self._view, node_id),
             quorum=quorum,
             services=tuple(sorted(noted, key=lambda each: each.name)),
@@ -181,7 +180,7 @@ class LossPlanner:
         if away:
             return LossObstacle(
                 cause=cause,
-                remedy=f"bring back {abridged(sorted(name_of_node(self._view, each) for each in away))}",
+                remedy=f"bring back {abridged(sorted(self._view.nodes.display_name(each) for each in away))}",
             )
         needed = 3 - len(managers)
         workers = sorted(
@@ -256,7 +255,7 @@ class LossPlanner:
             service_id=service.id,
             name=service.spec.name,
             outcome=LossOutcome.CONTINUES if hosts else LossOutcome.BLOCKED,
-            hostnames=tuple(sorted({name_of_node(self._view, node_id) for node_id in hosts})),
+            hostnames=tuple(sorted({self._view.nodes.display_name(node_id) for node_id in hosts})),
             problem=problem,
         )
 
@@ -315,12 +314,12 @@ class LossPlanner:
             return LossObstacle(cause=f"no registry and no other host has its image {image}", remedy=remedy)
         missing = self._facts.missing_paths.get(node_id, ())
         for path in (path for path in bind_sources(service) if path in missing):
-            cause = f"{name_of_node(self._view, node_id)} lacks {path}"
+            cause = f"{self._view.nodes.display_name(node_id)} lacks {path}"
             return LossObstacle(
                 cause=cause, remedy=f"create it there, or {inclusion(service, path) or 'use a named volume'}"
             )
         for path in (path for path in devices(service) if path in missing):
-            cause = f"{name_of_node(self._view, node_id)} lacks the device {path}"
+            cause = f"{self._view.nodes.display_name(node_id)} lacks the device {path}"
             return LossObstacle(cause=cause, remedy="attach it there, or remove it from the service")
         return None
 
@@ -390,7 +389,7 @@ class LossPlanner:
                 m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)
             ]:
                 yield f"the files in {abridged(written)} stay behind"
-            yield from _port_notes(service, name_of_node(self._view, self._lost_id))
+            yield from _port_notes(service, self._view.nodes.display_name(self._lost_id))
 
 
 def _port_notes(service: Service, hostname: str) -> Iterator[str]:

@@ -38,7 +38,7 @@ def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[
 def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: set[str]) -> StandbyStatus | None:
     state, name, warnings = volume.replication, volume.spec.name, []
     if state.newer_node_id:
-        newer = _hostname(view, state.newer_node_id)
+        newer = view.nodes.display_name(state.newer_node_id)
         warnings.append(
             f"volume {name} is outdated, as {newer} has a newer copy: continue there with "
             f"{quoted_command('pyswarm volume failover', on_host(view.nodes.ref_of(volume.node_id), name))}, or "
@@ -47,7 +47,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
     if state.unsent in listed:
         warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")
     for copy in () if is_path(name) else volume.outdated:
-        ref = f"{_hostname(view, copy.node_id)}/{name}"
+        ref = f"{view.nodes.display_name(copy.node_id)}/{name}"
         if ref in listed and not is_overwritten(view, volume, copy):
             when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"
             warnings.append(f"{ref} is outdated by a failover: {when} renamed to {name}-unsent")
@@ -67,7 +67,7 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         for other in groups.of_volume(volume).beside_first
         if not (other.settings.standby or other.settings.is_cache or copies_of(view, other))
     )
-    hostname = _hostname(view, state.standby_node_id)
+    hostname = view.nodes.display_name(state.standby_node_id)
     return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))
 
 
@@ -80,14 +80,9 @@ def _synchronous(view: View, volume: Volume, warnings: list[str]) -> StandbyStat
     standby_id = state.synchronous.roles.standby_id if state.synchronous is not None and volume.is_on_drbd else ""
     return StandbyStatus(
         is_wanted=volume.settings.is_synchronous,
-        hostname=_hostname(view, standby_id),
+        hostname=view.nodes.display_name(standby_id),
         epoch=state.epoch,
         warnings=tuple(warnings),
         state=status.condition.value,
         out_of_sync_bytes=status.out_of_sync_bytes,
     )
-
-
-def _hostname(view: View, node_id: str) -> str:
-    node = view.nodes.get(node_id)
-    return (node.description.hostname if node is not None else "") or node_id

@@ -13,7 +13,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.resources.volume_records.groups import Group, left_behind
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
-from pyswarm.manager.volume_data.operations.targets import TargetCapacity, name_of_node, require_open
+from pyswarm.manager.volume_data.operations.targets import TargetCapacity, require_open
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 from pyswarm.manager.volume_data.standby.decisions import REPLACE_AFTER
 
@@ -40,7 +40,7 @@ def why_unfit(node: Node, services: Iterable[Service]) -> str:
 def listed(view: View, reasons: Mapping[str, str]) -> str:
     """The reasons of some nodes, which are by node id, in one line. The most frequent one is the first."""
     names: dict[str, list[str]] = {}
-    for name, reason in sorted((name_of_node(view, node_id), reason) for node_id, reason in reasons.items()):
+    for name, reason in sorted((view.nodes.display_name(node_id), reason) for node_id, reason in reasons.items()):
         names.setdefault(reason, []).append(name)
     ranked = sorted(names, key=lambda reason: -len(names[reason]))
     shown = [f"{abridged(names[reason], _MAX_NAMES)}: {reason}" for reason in ranked[:_MAX_REASONS]]
@@ -122,5 +122,5 @@ def failover_obstacle(view: View, group: Group) -> str:
     except FailedPrecondition as exc:
         return str(exc)
     if reason := _name_taken(view, node, group.volumes):
-        return f"{name_of_node(view, node.id)}: {reason}"
+        return f"{view.nodes.display_name(node.id)}: {reason}"
     return TargetCapacity(view, [node]).obstacle(group, node.id)

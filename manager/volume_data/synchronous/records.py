@@ -25,7 +25,6 @@ from pyswarm.manager.tasks.orchestrator.replacement import replace_tasks
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.handover import hand_over
 from pyswarm.manager.volume_data.operations.numbering import counted_number, number_of_release_0_5
-from pyswarm.manager.volume_data.operations.targets import name_of_node
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import why_incapable
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
@@ -186,7 +185,7 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
     if cluster is None or not is_taken_over or steps.running_on(tx.view, first.id) is not None:
         return
     names = abridged(sorted(each.spec.name for each in volumes))
-    way = f"from {hostname_of(tx.view, first)} to {name_of_node(tx.view, primary_id)}"
+    way = f"from {hostname_of(tx.view, first)} to {tx.view.nodes.display_name(primary_id)}"
     told = Notification(
         event="failover",
         id=f"volume/{first.uid}/failover",

@@ -28,8 +28,8 @@ from pyswarm.common.types.backup import (
     CopyOrder,
     CopyResult,
     PruneOrder,
-    ResticSnapshot,
     RestoreOrder,
+    Snapshot,
     Survey,
 )
 from pyswarm.common.types.conversion import VolumeConversion
@@ -284,7 +284,7 @@ class Job:
         size_bytes = self._volumes.get(order.volume, Directory()).used_bytes
         self._snapshots(order)[snapshot_id] = data
         self._host.unreported.setdefault(self._order.key, set()).add(snapshot_id)
-        return BackupResult(snapshot=ResticSnapshot(id=snapshot_id, size_bytes=size_bytes, disk_bytes=size_bytes))
+        return BackupResult(snapshot=Snapshot(id=snapshot_id, size_bytes=size_bytes, disk_bytes=size_bytes))
 
     def _unchanged(self, order: BackupSetOrder) -> tuple[str, ...]:
         surveys = self.backup_survey(list(order.fingerprints))

@@ -9,6 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from pyswarm.common.docker.recorded_paths import is_within
+
 
 class ClientPaths(NamedTuple):
     """The project's and the user's directory. ``written`` is ``Project.written_binds``."""
@@ -28,16 +30,6 @@ class ClientPaths(NamedTuple):
         """The inverse of ``portable``."""
         start, rest = (self.home, portable[2:]) if portable.startswith("~/") else (self.directory, portable)
         return os.path.normpath(os.path.join(start, rest))
-
-
-def is_within(path: str, directory: str) -> bool:
-    """Whether the normalized ``path`` is ``directory`` or lies below it."""
-    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
-
-
-def is_below(path: str, directory: str) -> bool:
-    """Like ``is_within``, without the directory itself."""
-    return path != directory and is_within(path, directory)
 
 
 def derived_name(project: str, text: str, *, max_chars: int, unique: str = "") -> str:

@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, is_below
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.syntax.value import ComposeError
+from pyswarm.common.docker.recorded_paths import is_below
 
 #: On a volume that stands for a directory of the client, its portable path.
 SOURCE_LABEL = "pyswarm.compose.source"

@@ -20,7 +20,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import (
     host_paths,
     without_path_labels,
 )
-from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name, is_below, is_within
+from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths, derived_name
 from pyswarm.cli.composefile.cluster.mounts.secrets import Sent, SentPaths, TooLargeToSend
 from pyswarm.cli.composefile.cluster.mounts.storage import SOURCE_LABEL, Absent, Directory, ProjectStorage, merged
 from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, FILE_MODE
@@ -31,6 +31,7 @@ from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.cli.composefile.syntax.value import InvalidValue
 from pyswarm.common.command_lines import option
 from pyswarm.common.docker.file_limits import SECRETS_FOLDER
+from pyswarm.common.docker.recorded_paths import is_below, is_within
 
 
 def add_mounts(project: Project, config: Config, notices: Notices) -> ProjectStorage:

@@ -4,7 +4,6 @@ from collections.abc import Mapping, Sequence
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import listed
-from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_in.old_container import is_of_compose_1
@@ -16,6 +15,7 @@ from pyswarm.cli.tasks.states import has_ended
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.foreign import ForeignHost
 from pyswarm.common.docker.labels import STACK_LABEL
+from pyswarm.common.docker.recorded_paths import is_within
 
 
 def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> str:

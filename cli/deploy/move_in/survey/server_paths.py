@@ -18,7 +18,6 @@ from msgspec.structs import replace
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.cluster.mounts.declared import Declared
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.sharing import is_spread
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.deploy.move_in.mounts import RelativeMount, client_paths, declared_by, portable_of
@@ -28,6 +27,7 @@ from pyswarm.cli.deploy.move_in.survey.files import container_files, local_files
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.common.command_lines import option, quoted_command
 from pyswarm.common.docker.foreign import ForeignHost
+from pyswarm.common.docker.recorded_paths import is_below, is_within
 from pyswarm.common.text import abridged
 from pyswarm.common.volumes.names import on_host
 

@@ -10,12 +10,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any
 
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.sharing import SLOT
 from pyswarm.cli.deploy.storage.data_guard.image_paths import ImagePaths, pgdata_in
 from pyswarm.common.docker.image_volumes import UNCHECKED, RemountedVolume, clean_path, moved_volumes, moves_label
 from pyswarm.common.docker.labels import MOVED_VOLUMES_LABEL
-from pyswarm.common.docker.recorded_paths import bound_path
+from pyswarm.common.docker.recorded_paths import bound_path, is_below, is_within
 from pyswarm.common.volumes.names import is_path
 
 if TYPE_CHECKING:

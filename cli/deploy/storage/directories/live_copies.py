@@ -9,12 +9,12 @@ import stat
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import ProjectStorage
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.deploy.storage.directories.live_baseline import LocalFile
 from pyswarm.cli.deploy.storage.placement.decide import Recording
 from pyswarm.common.docker.labels import HOST_LABEL
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, PLACEHOLDERS, digest_of
 from pyswarm.common.volumes.names import is_path, on_host
 

@@ -16,7 +16,6 @@ import msgspec
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import failed
-from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.cluster.mounts.walk import Found
 from pyswarm.cli.deploy.storage.directories import live_baseline as rules
@@ -29,6 +28,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 from pyswarm.cli.tasks.progress.operation import wait_ended
 from pyswarm.common.command_lines import in_quotes, option, quoted_command
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.text import abridged, escaped
 from pyswarm.common.types.baseline import BaselineInfo

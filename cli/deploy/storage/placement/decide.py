@@ -27,7 +27,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below
 from pyswarm.cli.composefile.cluster.mounts.storage import Directory, ServiceGroup
 from pyswarm.cli.composefile.cluster.notices import Notices
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
@@ -50,7 +49,7 @@ from pyswarm.cli.deploy.storage.placement.pins import (
 from pyswarm.cli.deploy.storage.placement.port_hosts import old_manager_notices, port_hosts
 from pyswarm.cli.deploy.storage.placement.required_host import required_host
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.common.docker.recorded_paths import MAX_PATHS, PathUse, encode_paths
+from pyswarm.common.docker.recorded_paths import MAX_PATHS, PathUse, encode_paths, is_below
 from pyswarm.common.text import abridged
 from pyswarm.common.volumes.names import on_host
 

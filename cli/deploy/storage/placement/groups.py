@@ -12,10 +12,10 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup, merged
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.pins import needs_host
+from pyswarm.common.docker.recorded_paths import is_below
 
 
 class SplitGroup(NamedTuple):

@@ -5,12 +5,11 @@ covers the paths below it, except those to which a symbolic link leads out of th
 """
 
 from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
-from pyswarm.cli.composefile.cluster.mounts.paths import is_below, is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost
 from pyswarm.cli.deploy.storage.placement.messages import left_out_notice
 from pyswarm.common.docker.path_labels import CACHE, INCLUDE, path_label
-from pyswarm.common.docker.recorded_paths import PathUse
+from pyswarm.common.docker.recorded_paths import PathUse, is_below, is_within
 
 
 class PathRecords:

@@ -5,11 +5,11 @@ A group must use the server from which its project is moving in, or else the hos
 
 from collections.abc import Collection, Sequence
 
-from pyswarm.cli.composefile.cluster.mounts.paths import is_within
 from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, PlacementHost, hostnames, written_paths
 from pyswarm.cli.deploy.storage.placement.messages import CHOOSE_A_HOST, move_advice, refusal
 from pyswarm.common.command_lines import quoted_command
+from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.volumes.names import is_path, on_host
 
 _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that data"

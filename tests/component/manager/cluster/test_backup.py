@@ -20,7 +20,7 @@ from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeRole, NodeState, VolumeInfo
 from pyswarm.common.types import Volume as KeptVolume
 from pyswarm.common.types.backup import Backup as VolumeBackup
-from pyswarm.common.types.backup import ResticSnapshot
+from pyswarm.common.types.backup import Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeSpec
@@ -200,7 +200,7 @@ async def test_a_new_host_does_not_become_the_manager_that_kept_copies_of_volume
         await add(store, KeptVolume(id="v1", spec=VolumeSpec(name="data"), node_id="n2", replication=standby))
     else:
         on_disk = Repository(node_id=h1.id, volume_id="v1")
-        await add(store, VolumeBackup(id="b1", snapshot=ResticSnapshot(id="0" * 64), repository=on_disk))
+        await add(store, VolumeBackup(id="b1", snapshot=Snapshot(id="0" * 64), repository=on_disk))
     assert (await find_former_node(Contents({}), store.view, "h1")).node is None
 
 

@@ -14,7 +14,7 @@ from support.simulated.world import simulated_swarm
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.docker.recorded_paths import MAX_PATHS
 from pyswarm.common.types import Volume
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[3] / "golden/state"
@@ -190,7 +190,7 @@ def test_more_paths_than_the_limit_are_refused_before_any_change(user: User) -> 
     ("name", "stored"),
     [
         ("volume_real_path_v6", Volume(id="v", real_path="/mnt/data")),
-        ("backup_disk_bytes_v6", Backup(id="b", snapshot=ResticSnapshot(id="a" * 64, disk_bytes=4096))),
+        ("backup_disk_bytes_v6", Backup(id="b", snapshot=Snapshot(id="a" * 64, disk_bytes=4096))),
     ],
 )
 def test_links_and_sizes_on_disk_are_stored_in_format_6(name: str, stored: Volume | Backup) -> None:

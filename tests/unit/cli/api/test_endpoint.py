@@ -124,7 +124,7 @@ def output_of(script: str) -> str:
 def test_a_client_of_the_local_socket_imports_nothing_for_contexts_tls_or_ssh() -> None:
     loaded = output_of(
         "import sys; from pyswarm.cli import main; from pyswarm.cli.api import choice, client, host\n"
-        "host.Host(choice.chosen_endpoint({'host': 'unix:///s'})); print(*sys.modules)"
+        "host.DaemonHost(choice.chosen_endpoint({'host': 'unix:///s'})); print(*sys.modules)"
     )
     assert not {"ssl", "subprocess", "hashlib", "pyswarm.cli.api.context_store"} & {*loaded.split()}
 

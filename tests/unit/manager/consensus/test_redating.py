@@ -14,7 +14,7 @@ from support.store import local_store
 from pyswarm.common.backupstores.record_files import record_name
 from pyswarm.common.compatibility.formats import format_of
 from pyswarm.common.types import Cluster, Node, Volume, timestamp
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.manager.consensus.leading.redating import RedatingLoop
 from pyswarm.manager.consensus.state.clock_skew import usual_offset_s
 from pyswarm.manager.consensus.state.entry import KINDS
@@ -44,7 +44,7 @@ def test_each_stored_time_is_known_as_past_or_not() -> None:
 
 
 def test_a_redated_backup_has_format_5_and_a_new_record() -> None:
-    backup = Backup("b", ResticSnapshot(id="a" * 64), started_at=timestamp(2e9), redated_at=timestamp(1.8e9))
+    backup = Backup("b", Snapshot(id="a" * 64), started_at=timestamp(2e9), redated_at=timestamp(1.8e9))
     assert msgspec.msgpack.decode(bytes.fromhex(GOLDEN.read_text()), type=Backup) == backup
     assert format_of(backup) == 5
     assert record_name("key", backup) != record_name("key", msgspec.structs.replace(backup, redated_at=None))

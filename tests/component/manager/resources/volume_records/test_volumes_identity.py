@@ -24,7 +24,7 @@ from pyswarm.common.types import (
     VolumeInfo,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, BackupSpec, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.container import Mount
 from pyswarm.common.types.service import Placement
@@ -84,7 +84,7 @@ class Swarm(Hosts):
 
     async def back_up(self) -> None:
         repository = Repository(node_id="node-h2", volume_id=self.volume().uid)
-        backup = Backup(id=BACKUP_ID, snapshot=ResticSnapshot(id="0" * 64), repository=repository, is_default=True)
+        backup = Backup(id=BACKUP_ID, snapshot=Snapshot(id="0" * 64), repository=repository, is_default=True)
         await self.store.update(lambda tx: tx.create(backup))
 
     async def delete_on_host(self) -> None:
@@ -207,7 +207,7 @@ async def test_the_removal_of_a_lost_volume_keeps_its_backup_in_the_newest_set(s
         for member in members:
             backup = Backup(
                 id=f"{'data' if member == uid else member}-{day}",
-                snapshot=ResticSnapshot(id=str(day) * 64),
+                snapshot=Snapshot(id=str(day) * 64),
                 repository=Repository(node_id="node-h2", volume_id=member),
                 started_at=at,
                 is_default=True,

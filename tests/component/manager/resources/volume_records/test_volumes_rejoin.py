@@ -18,7 +18,7 @@ from pyswarm.common.security.credentials import credentials_in, with_credentials
 from pyswarm.common.security.node_proof import sign_proof
 from pyswarm.common.security.tls import TLSIdentity
 from pyswarm.common.types import NodeAvailability, VolumeInfo, timestamp
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.node import RESTORED_MESSAGE
 from pyswarm.common.types.replication import Replication
@@ -255,9 +255,7 @@ async def test_a_host_that_is_back_without_its_data_is_not_told_to_join(hosts: H
     def back_up(tx: Transaction) -> None:
         (volume,) = tx.view.volumes.values()
         tx.update(replace(volume, uid="uid"))
-        tx.create(
-            Backup(id="b", snapshot=ResticSnapshot(id="0" * 64), repository=Repository("", "node-h2", "uid"))
-        )
+        tx.create(Backup(id="b", snapshot=Snapshot(id="0" * 64), repository=Repository("", "node-h2", "uid")))
 
     await hosts.store.update(back_up)
     restore = f"to restore its backup: pyswarm node failover {OLD}"

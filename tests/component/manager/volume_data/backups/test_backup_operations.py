@@ -13,7 +13,7 @@ from pyswarm.agent.volumes.jobs import Handler, Job
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import ContainerSpec, Mount, Task, TaskSpec, Volume, VolumeSpec
-from pyswarm.common.types.backup import BackupResult, ResticSnapshot
+from pyswarm.common.types.backup import BackupResult, Snapshot
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.manager.monitoring.events.changes import described
@@ -35,7 +35,7 @@ class World:
 
     async def back_up(self, snapshot_id: str) -> Operation:
         async def answer(_job: Job[bytes]) -> bytes:
-            return msgspec.msgpack.encode(BackupResult(snapshot=ResticSnapshot(id=snapshot_id)))
+            return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id=snapshot_id)))
 
         self.swarm.hosts[0].on_job("backup.create", answer)
         op = await self.store.update(

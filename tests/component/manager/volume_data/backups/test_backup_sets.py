@@ -9,7 +9,7 @@ from support.job_hosts import JobCluster, running
 
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.backup import BackupResult, BackupSetOrder, BackupSetResult, ResticSnapshot, Survey
+from pyswarm.common.types.backup import BackupResult, BackupSetOrder, BackupSetResult, Snapshot, Survey
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import Obstacle
 from pyswarm.manager.resources.volume_records import volume_id
@@ -18,7 +18,7 @@ from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 
 NAMES = ("data", "files", "wal")
-MADE, TOO_SHORT = BackupResult(snapshot=ResticSnapshot(id="a" * 64)), BackupResult(error="too short")
+MADE, TOO_SHORT = BackupResult(snapshot=Snapshot(id="a" * 64)), BackupResult(error="too short")
 
 
 @pytest.fixture

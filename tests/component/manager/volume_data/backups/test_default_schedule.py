@@ -14,7 +14,7 @@ from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Volume, VolumeClaim, VolumeSpec
-from pyswarm.common.types.backup import BackupOrder, BackupResult, ResticSnapshot, Survey
+from pyswarm.common.types.backup import BackupOrder, BackupResult, Snapshot, Survey
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.volume import Obstacle, VolumeSettings
 from pyswarm.manager.control.volumes.update import VolumeUpdates
@@ -106,7 +106,7 @@ async def test_no_default_backup_keeps_a_volume_mounted_while_it_leaves_drbd(swa
 
 async def test_the_removal_of_a_volume_gives_its_default_backups_a_week(swarm: JobCluster) -> None:
     async def answer(_job: Job[bytes]) -> bytes:
-        return msgspec.msgpack.encode(BackupResult(snapshot=ResticSnapshot(id="a" * 64)))
+        return msgspec.msgpack.encode(BackupResult(snapshot=Snapshot(id="a" * 64)))
 
     swarm.hosts[0].on_job("backup.create", answer)
     swarm.cluster.owner.spawn(

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from support.stack_world import MINE, StackWorld, labels, stack_world
 
-from pyswarm.common.types.backup import Backup, BackupSpec, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.consensus.state import Transaction
 
@@ -19,7 +19,7 @@ async def world(tmp_path: Path) -> AsyncIterator[StackWorld]:
         for backup_id, stack in ((OWN, MINE), (FOREIGN, "blog")):
             spec = BackupSpec(name=f"{stack}_data", hostname="h1", labels=labels(stack))
             repository = Repository(store="offsite", volume_id=backup_id)
-            tx.create(Backup(id=backup_id, snapshot=ResticSnapshot(id="0" * 64), spec=spec, repository=repository))
+            tx.create(Backup(id=backup_id, snapshot=Snapshot(id="0" * 64), spec=spec, repository=repository))
 
     async with stack_world(tmp_path) as made:
         await made.store.update(create)

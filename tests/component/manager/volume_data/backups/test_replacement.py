@@ -14,7 +14,7 @@ from support.managers import eventually
 from pyswarm.agent.volumes.jobs import Job
 from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.types import Volume, VolumeSpec
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationState
 from pyswarm.common.types.replacement import FormerData
@@ -27,9 +27,7 @@ from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
 
 YESTERDAY, TODAY = datetime(2020, 1, 1, tzinfo=UTC), datetime(2020, 1, 2, tzinfo=UTC)
-BACKUP = Backup(
-    id="b", snapshot=ResticSnapshot(id="a" * 64), repository=Repository(volume_id="u"), started_at=YESTERDAY
-)
+BACKUP = Backup(id="b", snapshot=Snapshot(id="a" * 64), repository=Repository(volume_id="u"), started_at=YESTERDAY)
 CANCELLABLE = ("replacement.prepare", "backup.restore", "replacement.check")
 ACTIONS = (*CANCELLABLE, "replacement.swap", "replica.drop")
 

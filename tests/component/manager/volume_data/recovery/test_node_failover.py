@@ -32,7 +32,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.container import ContainerSpec, Mount
 from pyswarm.common.types.host_loss import HostLossPlan
@@ -98,7 +98,7 @@ class World:
 
     def backup(self, backup_id: str, uid: str, at: datetime) -> Backup:
         repository = Repository(node_id=self.h2, volume_id=uid)
-        return Backup(id=backup_id, snapshot=ResticSnapshot(id="a" * 64), repository=repository, started_at=at)
+        return Backup(id=backup_id, snapshot=Snapshot(id="a" * 64), repository=repository, started_at=at)
 
     async def set_h1(self, state: NodeState, release: int = 4) -> None:
         def build(tx: Transaction) -> None:

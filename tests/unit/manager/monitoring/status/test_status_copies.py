@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 from support.status_world import DAY_S, ago, node, status_of, titles, volume
 
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.replication import Replication
@@ -19,7 +19,7 @@ OVERDUE = ["The backup of volume data on h3 is overdue"]
 
 def backup(age_s: float, store: str = "s3") -> Backup:
     repository = Repository(store, "" if store else "h3", DAILY.uid)
-    return Backup(id="b", snapshot=ResticSnapshot(id="0" * 64), repository=repository, started_at=ago(age_s))
+    return Backup(id="b", snapshot=Snapshot(id="0" * 64), repository=repository, started_at=ago(age_s))
 
 
 def attempt(state: OperationState, age_s: float) -> Operation:

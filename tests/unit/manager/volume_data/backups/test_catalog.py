@@ -21,7 +21,7 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import Unavailable
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeState, NodeStatus
-from pyswarm.common.types.backup import Backup, BackupSpec, BackupState, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupSpec, BackupState, Snapshot
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository, RepositoryAccess
 from pyswarm.common.types.operation import OperationSpec, OperationState
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -62,7 +62,7 @@ class Stores:
 
     def write(self, name: str, repository: Repository = ON_DISK) -> Backup:
         """Leaves what restic would, and returns its backup."""
-        snapshot = ResticSnapshot(id=hashlib.sha256(name.encode()).hexdigest())
+        snapshot = Snapshot(id=hashlib.sha256(name.encode()).hexdigest())
         backup = Backup(id=name, snapshot=snapshot, spec=BackupSpec(name="ledger"), repository=repository)
         path = self.snapshot(backup)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -144,7 +144,7 @@ async def test_a_host_that_joins_again_is_known_by_its_records(stores: Stores) -
     async with stores.swarm(node("h2"), stores.write("newer")):
         pass
     (stores.directory / "h2").rename(stores.directory / "rejoined")
-    pruned = Backup(id="pruned", snapshot=ResticSnapshot(id="a" * 64), repository=ON_DISK)
+    pruned = Backup(id="pruned", snapshot=Snapshot(id="a" * 64), repository=ON_DISK)
     async with stores.swarm(node("h2", state=NodeState.DOWN), pruned) as store:
         await add(store, node("rejoined"))
         await eventually(lambda: states(store) == {"newer": "good"}, "the list follows the disk")

@@ -20,7 +20,7 @@ from pyswarm.common.types import (
     VolumeSpec,
     timestamp,
 )
-from pyswarm.common.types.backup import Backup, CheckOrder, ResticSnapshot
+from pyswarm.common.types.backup import Backup, CheckOrder, Snapshot
 from pyswarm.common.types.backup_store import BackupStores, Repository
 from pyswarm.common.types.operation import Operation, OperationSpec
 from pyswarm.manager.consensus.state import Store, Transaction
@@ -47,7 +47,7 @@ async def swarm(number: int = 4) -> Store:
     )
     await add(store, Volume(id=volume_id("h1", "data"), spec=VolumeSpec(name="data"), node_id="h1", uid="u"))
     for name in "ab":
-        snapshot = ResticSnapshot(id=name * 64, size_bytes=2**29, added_bytes=2**29)
+        snapshot = Snapshot(id=name * 64, size_bytes=2**29, added_bytes=2**29)
         await add(store, Backup(id=name, snapshot=snapshot, repository=REPOSITORY, started_at=after()))
     return store
 

@@ -6,14 +6,14 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types.backup import Backup, BackupState, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupState, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.manager.consensus.state import entry
 
 GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "damaged_backup_v4.hex"
 BACKUP = Backup(
     id="b",
-    snapshot=ResticSnapshot(id="a" * 64),
+    snapshot=Snapshot(id="a" * 64),
     repository=Repository(store="offsite", volume_id="u", generation=2),
     state=BackupState.DAMAGED,
     is_repository_damaged=True,

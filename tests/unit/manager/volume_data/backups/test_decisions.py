@@ -22,7 +22,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
@@ -54,9 +54,7 @@ def _due(view: LiveView, now: datetime) -> list[Volume]:
 
 
 def _backup(hours_ago: int, **fields: object) -> Backup:
-    backup = Backup(
-        id=f"b{hours_ago}", snapshot=ResticSnapshot(id="0" * 64), repository=REPOSITORY, is_scheduled=True
-    )
+    backup = Backup(id=f"b{hours_ago}", snapshot=Snapshot(id="0" * 64), repository=REPOSITORY, is_scheduled=True)
     return replace(backup, started_at=NOW - hours_ago * HOUR, **fields)
 
 
@@ -209,4 +207,4 @@ def test_tasks_go_to_a_restored_volume_once_it_is_complete() -> None:
 @pytest.mark.parametrize("fields", [{"ID": "--all"}, {"ID": "0" * 64 + "\n"}, {"ID": "0" * 64, "SizeBytes": -1}])
 def test_a_node_cannot_report_any_snapshot(fields: dict[str, object]) -> None:
     with pytest.raises(msgspec.ValidationError):
-        msgspec.convert(fields, ResticSnapshot)
+        msgspec.convert(fields, Snapshot)

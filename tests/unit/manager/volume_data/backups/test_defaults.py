@@ -18,7 +18,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, BackupResult, BackupState, ResticSnapshot, Survey
+from pyswarm.common.types.backup import Backup, BackupResult, BackupState, Snapshot, Survey
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import VolumeSpace
@@ -36,7 +36,7 @@ CLUSTER = Cluster(id="c", spec=ClusterSpec(pyswarm=ClusterExtras(volume_backup_e
 CLAIM = VolumeClaim(service_id="s", service_name="db", slot=1)
 VOLUME = Volume(id="v", uid="u", node_id="h1", spec=VolumeSpec(name="data"), claims=(CLAIM,), has_data=True)
 SAME, CHANGED = Survey(size_bytes=GB, fingerprint="same"), Survey(size_bytes=GB, fingerprint="changed")
-SNAPSHOT = ResticSnapshot(id="0" * 64, size_bytes=GB)
+SNAPSHOT = Snapshot(id="0" * 64, size_bytes=GB)
 
 
 def node(name: str, free_bytes: int = 100 * GB, down_minutes: int | None = None, reads: int = 4) -> Node:

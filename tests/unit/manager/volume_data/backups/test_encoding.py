@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 
 from pyswarm.common.compatibility.formats import format_of
-from pyswarm.common.types.backup import Backup, BackupSpec, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.volume import ExceededPause, Obstacle, Volume, VolumeSettings
@@ -16,7 +16,7 @@ GOLDEN = Path(__file__).parents[4] / "golden" / "state" / "volume_backup_v3.hex"
 SETTINGS = VolumeSettings(backup_every_s=3600, backup_keep="7d", backup_to="offsite", backup_max_pause_s=30.0)
 BACKUP = Backup(
     id="b",
-    snapshot=ResticSnapshot(id="a" * 64, size_bytes=3, added_bytes=2, skipped_devices=1),
+    snapshot=Snapshot(id="a" * 64, size_bytes=3, added_bytes=2, skipped_devices=1),
     spec=BackupSpec(name="data", hostname="h1", labels={"a": "b"}, settings=SETTINGS),
     repository=Repository(store="offsite", volume_id="u"),
     started_at=datetime(2026, 1, 1, tzinfo=UTC),
@@ -35,7 +35,7 @@ def test_the_encoding_of_default_backups_has_not_changed() -> None:
     at = datetime(2026, 1, 2, tzinfo=UTC)
     exceeded, settings = ExceededPause(pause_s=5.0, size_bytes=3), VolumeSettings(backups_off=True)
     stored = (
-        Backup("b", ResticSnapshot(id="a" * 64), is_default=True, fingerprint="f", unchanged_at=at, expires_at=at),
+        Backup("b", Snapshot(id="a" * 64), is_default=True, fingerprint="f", unchanged_at=at, expires_at=at),
         Volume(id="v", settings=settings, exceeded_pause=exceeded, unprotected=Obstacle.BUSY),
         ClusterExtras(volume_backup_every_s=3600),
     )

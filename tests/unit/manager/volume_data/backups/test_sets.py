@@ -24,7 +24,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, ResticSnapshot, Survey
+from pyswarm.common.types.backup import Backup, Snapshot, Survey
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.cluster import ClusterExtras
 from pyswarm.common.types.node import VolumeSpace
@@ -58,7 +58,7 @@ def backup(name: str, hours: float, holder: str = "h2", **together: int) -> Back
     """Made so many hours ago, in a set with the backups of those ages."""
     return Backup(
         f"{name}{hours}",
-        ResticSnapshot(id="0" * 64),
+        Snapshot(id="0" * 64),
         repository=Repository(node_id=holder, volume_id=name),
         started_at=NOW - hours * HOUR,
         is_scheduled=True,

@@ -9,7 +9,7 @@ from pyswarm.common.compatibility.node_formats import with_format
 from pyswarm.common.errors import NotFound
 from pyswarm.common.runtime.clock import SystemClock
 from pyswarm.common.types import Cluster, Node, NodeDescription, NodeRole, NodeSpec, NodeState, NodeStatus
-from pyswarm.common.types.backup import Backup, ResticSnapshot
+from pyswarm.common.types.backup import Backup, Snapshot
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.node import VolumeSpace
 from pyswarm.manager.consensus.state import View
@@ -27,7 +27,7 @@ def node(name: str, state: NodeState = NodeState.READY, reads: int = 3) -> Node:
 
 
 def backup_on(node_id: str) -> Backup:
-    snapshot = ResticSnapshot(id="0" * 64, size_bytes=100)
+    snapshot = Snapshot(id="0" * 64, size_bytes=100)
     return Backup(id="b", snapshot=snapshot, repository=Repository(node_id=node_id, volume_id="v"))
 
 

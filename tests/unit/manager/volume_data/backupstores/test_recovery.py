@@ -24,7 +24,7 @@ from pyswarm.common.types import (
     VolumeClaim,
     VolumeSpec,
 )
-from pyswarm.common.types.backup import Backup, BackupSpec, ResticSnapshot
+from pyswarm.common.types.backup import Backup, BackupSpec, Snapshot
 from pyswarm.common.types.backup_store import BackupStore, BackupStores, Repository
 from pyswarm.common.types.container import ContainerSpec, Mount
 from pyswarm.common.types.replication import Replication
@@ -55,7 +55,7 @@ def volume(node_id: str, name: str, slot: int = 1) -> Volume:
 def backup(uid: str, day: int = 1, node_id: str = "") -> Backup:
     return Backup(
         id=f"{uid}-day{day}",
-        snapshot=ResticSnapshot(id="0" * 64),
+        snapshot=Snapshot(id="0" * 64),
         spec=BackupSpec(name=uid),
         repository=Repository(store="" if node_id else "offsite", node_id=node_id, volume_id=uid),
         started_at=EPOCH + timedelta(days=day),
