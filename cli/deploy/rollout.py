@@ -9,19 +9,19 @@ from pyswarm.cli.api.remote.ssh_config import direct_hostname, ipv4_addrs
 from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
+from pyswarm.cli.deploy.applying.generated_secrets import deploying_secrets, generate_secrets
+from pyswarm.cli.deploy.applying.stopping import start_services
 from pyswarm.cli.deploy.builds.images import build_images
-from pyswarm.cli.deploy.dependencies import with_dependencies
-from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
+from pyswarm.cli.deploy.current.dependencies import with_dependencies
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.history.notes import describe
 from pyswarm.cli.deploy.history.record import Recorder
 from pyswarm.cli.deploy.move_in.guard import require_no_other
-from pyswarm.cli.deploy.plan import Choices, Planner, ProjectPlan
+from pyswarm.cli.deploy.planning.plan import Choices, Planner, ProjectPlan
+from pyswarm.cli.deploy.planning.unapplied import nothing_to_do
 from pyswarm.cli.deploy.project_data.capture import back_up_before
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
-from pyswarm.cli.deploy.stopping import start_services
+from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.storage.data_guard.apply import apply_renames
-from pyswarm.cli.deploy.unapplied import nothing_to_do
 from pyswarm.cli.shared.output import emit, table, warn
 from pyswarm.cli.specs.domains import warn_if_not_served, warn_if_unavailable
 from pyswarm.cli.tasks.states import is_stopped

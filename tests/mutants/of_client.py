@@ -62,6 +62,6 @@ MUTANTS: tuple[Mutant, ...] = (
         "generate_secrets",
         'if secret["name"] in deployed:',
         "if False:",
-        "unit/cli/deploy/test_generated_secrets.py::test_another_clone_does_not_replace_a_deployed_password",
+        "unit/cli/deploy/applying/test_generated_secrets.py::test_another_clone_does_not_replace_a_deployed_password",
     ),
 )

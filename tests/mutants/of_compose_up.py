@@ -5,7 +5,7 @@ from safeguard import Mutant, safeguard
 _UP = "component/cli/deploy/test_compose_up.py"
 _VERBS = "component/cli/deploy/test_compose_verbs.py"
 _ELECTIONS = "component/cli/deploy/test_elections.py"
-_HEALTH = "unit/cli/deploy/test_health.py"
+_HEALTH = "unit/cli/deploy/waiting/test_health.py"
 
 MUTANTS: tuple[Mutant, ...] = (
     safeguard(

@@ -84,7 +84,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "generate_secrets",
         "    if volume := unproven and _volume_left(client, project.name):\n",
         '    if volume := "":\n',
-        "unit/cli/deploy/test_generated_secrets.py::test_the_data_of_a_project_that_is_down_keeps_its_password",
+        "unit/cli/deploy/applying/test_generated_secrets.py::test_the_data_of_a_project_that_is_down_keeps_its_password",
     ),
     safeguard(
         "left-out-writer-forgotten",

@@ -14,7 +14,7 @@ from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.plan import ProjectPlan
+    from pyswarm.cli.deploy.planning.plan import ProjectPlan
 
 
 @command("diff", "pyswarm compose diff\npyswarm compose diff --pull always --remove-orphans")
@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 def diff(client: Client, exit_code: bool, **options: Any) -> None:
     """Show what 'up' would change. The content of secrets and configs is never shown."""
     from pyswarm.cli.deploy.builds.images import outdated
-    from pyswarm.cli.deploy.plan import Planner
-    from pyswarm.cli.deploy.protection import removed_protection
+    from pyswarm.cli.deploy.planning.plan import Planner
+    from pyswarm.cli.deploy.planning.protection import removed_protection
     from pyswarm.cli.deploy.rollout import to_start, unchanged_line
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
 
@@ -49,7 +49,7 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
 
 
 def _lines(plan: "ProjectPlan") -> Iterator[str]:
-    from pyswarm.cli.deploy.spec_diff import difference_line
+    from pyswarm.cli.deploy.planning.spec_diff import difference_line
 
     steps = plan.steps
     yield from (f"+ volume {one.volume} on {host.name}, from {one.portable}" for one, host in plan.seeds)

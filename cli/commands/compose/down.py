@@ -12,9 +12,9 @@ from pyswarm.cli.api.stack_objects import listed, remove_services, swarm_if_admi
 from pyswarm.cli.commands.compose.project import current_project, project_if_any, project_name
 from pyswarm.cli.commands.compose.targets import timeout_option
 from pyswarm.cli.commands.stack.rm import remove_stack, wait_for_tasks
-from pyswarm.cli.deploy.deployed import deployed_services
+from pyswarm.cli.deploy.applying.stopping import stop_before_removal
+from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.deploy.history.lock import project_lock, project_path
-from pyswarm.cli.deploy.stopping import stop_before_removal
 from pyswarm.cli.deploy.storage.removal import external_volumes, remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import CliError, UsageError
@@ -43,8 +43,8 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
     On the hosts with the project's data, the tags of its images are pointed at the images that last ran, so that
     Docker Compose can take the project back.
     """
+    from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.cli.deploy.move_in.record import load_move
-    from pyswarm.cli.deploy.ownership import is_foreign
 
     if services and volumes:
         raise UsageError("--volumes is for the whole project; remove single volumes with 'pyswarm volume rm'")

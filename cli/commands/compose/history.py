@@ -80,10 +80,10 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
     if dry_run:
         _show(client, project, number or 0, with_data=data, waits=False)
         return
+    from pyswarm.cli.deploy.current.snapshot import poll_snapshot
     from pyswarm.cli.deploy.history.rollback import apply, remove_added
     from pyswarm.cli.deploy.move_in.guard import require_no_compose
     from pyswarm.cli.deploy.project_data import restore
-    from pyswarm.cli.deploy.snapshot import poll_snapshot
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     with project_lock(client, project, "compose rollback") as lock:

@@ -11,7 +11,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
-from pyswarm.cli.deploy.deployed import deployed_services
+from pyswarm.cli.deploy.current.deployed import deployed_services
 from pyswarm.cli.parsing.base import command, pass_client, refused
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import truncated_id, write_bytes

@@ -8,7 +8,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.ps import container_state
-from pyswarm.cli.deploy.snapshot import take_snapshot
+from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.parsing.base import command, may_be_stale, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, emit_lines, parse_filters, table

@@ -24,7 +24,7 @@ from pyswarm.cli.deploy.move_in.plan.text import KEPT_DATA_HEADING, difference_l
 from pyswarm.cli.deploy.move_in.record import MoveInRecord, load_move, save_move, unfinished_move, with_record
 from pyswarm.cli.deploy.move_in.survey.find import FoundProject, find_project
 from pyswarm.cli.deploy.move_in.survey.server_paths import live_spellings, with_live_paths
-from pyswarm.cli.deploy.plan import Planner
+from pyswarm.cli.deploy.planning.plan import Planner
 from pyswarm.cli.deploy.stack.takeover import Takeover
 from pyswarm.cli.parsing.base import is_confirmed
 from pyswarm.cli.shared.errors import CliError, Detached, NoDaemon, ReportedError, UsageError

@@ -12,9 +12,9 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.deployed import deployed_services
-from pyswarm.cli.deploy.sidecars import why_blocked
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
+from pyswarm.cli.deploy.current.deployed import deployed_services
+from pyswarm.cli.deploy.current.sidecars import why_blocked
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.shared.errors import CliError
@@ -102,7 +102,7 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
     """After a rollback the old tasks have the present spec again. Only the files tell whether they are meant."""
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.move_in.record import moved_project
-    from pyswarm.cli.deploy.plan import Choices, Planner
+    from pyswarm.cli.deploy.planning.plan import Choices, Planner
 
     name, project = service["Spec"]["Name"], project_if_any([key])
     if project is None:

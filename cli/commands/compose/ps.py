@@ -9,8 +9,8 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_name
-from pyswarm.cli.deploy.deployed import deployed_services
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
+from pyswarm.cli.deploy.current.deployed import deployed_services
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.waiting.health import has_health_check
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import UsageError

@@ -108,11 +108,11 @@ def _create(
     """Creates the job and what it lacks of the project, and waits for its dependencies. Existing services stay as
     they are."""
     from pyswarm.cli.composefile.cluster.translate import translate
-    from pyswarm.cli.deploy.generated_secrets import generate_secrets
+    from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
     from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.one_off.copies import with_copies
     from pyswarm.cli.deploy.one_off.job import finish_spec, with_job
-    from pyswarm.cli.deploy.plan import Choices
+    from pyswarm.cli.deploy.planning.plan import Choices
     from pyswarm.cli.deploy.rollout import deploy_project
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 

@@ -15,7 +15,7 @@ from pyswarm.common.text import escaped, is_number
 if TYPE_CHECKING:
     from pyswarm.cli.composefile.cluster.translate import Translation
     from pyswarm.cli.composefile.project.model import Project
-    from pyswarm.cli.deploy.plan import Choices
+    from pyswarm.cli.deploy.planning.plan import Choices
 
 _RESOLVE_IMAGE = {"always": "always", "missing": "changed", "never": "never", "policy": None}
 
@@ -99,7 +99,7 @@ def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name
-    from pyswarm.cli.deploy.plan import Choices
+    from pyswarm.cli.deploy.planning.plan import Choices
 
     translation = translate(project)
     everything = {spec["Name"] for spec in translation.stack.services}

@@ -11,7 +11,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.project import project_if_any, project_name
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.shared.errors import CliError
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ def targets(
     """The named services, or else those of the active profiles. ``orphans`` adds all others, and ``one_offs`` the
     jobs of ``compose run``."""
     # Imported here, so that `--help` does not need the translation.
-    from pyswarm.cli.deploy.ownership import is_foreign
+    from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.common.docker.labels import ONE_OFF_LABEL
 
     files = project_if_any(keys)

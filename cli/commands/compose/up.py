@@ -79,13 +79,13 @@ def up(
     """Create or update a project's services, and wait until they are healthy."""
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.history.record import Recorder
-    from pyswarm.cli.deploy.image_copies import wait_for_copies
-    from pyswarm.cli.deploy.lost_hosts import lost_host_warnings
+    from pyswarm.cli.deploy.reporting.lost_hosts import lost_host_warnings
     from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.storage.data_guard.image_volumes import kept_with_data
     from pyswarm.cli.deploy.storage.data_guard.moved_volumes import with_moves
     from pyswarm.cli.deploy.storage.summary import print_protection
+    from pyswarm.cli.deploy.waiting.image_copies import wait_for_copies
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
     from pyswarm.cli.specs.certificates import warn_if_untrusted
 

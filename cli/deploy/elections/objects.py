@@ -94,7 +94,7 @@ class ServiceUpdate(_ObjectCheck):
     def _lacks_new_build(self) -> bool:
         """Returns whether the leader's own update has got ahead of one that brings a new build of the image. The
         spec does not show the build."""
-        from pyswarm.cli.deploy.contents import compare_contents
+        from pyswarm.cli.deploy.planning.contents import compare_contents
 
         sent = self._change.body
         if not _has_files(sent) or dict(self._change.query).get("resolveImage") != "1":
@@ -144,7 +144,7 @@ def _specs_given(service: Any) -> list[Spec]:
 def _is_same(client: Client, stored: Spec, sent: Spec) -> bool:
     """Returns whether a stored spec of a service is what sending the other spec results in."""
     # Imported here, as it is slow to load and rarely needed.
-    from pyswarm.cli.deploy.spec_diff import differences
+    from pyswarm.cli.deploy.planning.spec_diff import differences
 
     template = _with_kept_options(stored["TaskTemplate"], sent["TaskTemplate"])
     wanted = {**_with_kept_options(stored, sent), "TaskTemplate": template}

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from pyswarm.cli.deploy.plan import ProjectPlan, ServiceChange
+from pyswarm.cli.deploy.planning.plan import ProjectPlan, ServiceChange
 from pyswarm.cli.deploy.storage.data_guard.renames import Rename
 from pyswarm.cli.specs.mode import is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule

@@ -5,10 +5,10 @@ from collections.abc import Iterator
 import msgspec
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.deploy.applying.stopping import start_services
+from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.history.lock import HeldProjectLock, project_path
-from pyswarm.cli.deploy.snapshot import take_snapshot
-from pyswarm.cli.deploy.spec_diff import Difference, difference_line, differences
-from pyswarm.cli.deploy.stopping import start_services
+from pyswarm.cli.deploy.planning.spec_diff import Difference, difference_line, differences
 from pyswarm.cli.shared.output import emit_lines, warn
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.types import ServiceSpec

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.history.record import deployments
 from pyswarm.cli.deploy.move_in.hosts import NodeEngine
 from pyswarm.cli.deploy.move_out.tags import HostImage, LastImage, ReturnHost, TagAction, TagChange, plan_tags
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
 from pyswarm.cli.shared.output import emit_lines, note, truncated_id, warn
 from pyswarm.cli.shared.units import parse_time

@@ -11,7 +11,7 @@ from pyswarm.cli.composefile.cluster.mounts.paths import derived_name
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.stack import FileObject, Stack
 from pyswarm.cli.composefile.project.model import Project
-from pyswarm.cli.deploy.contents import FileKey, compare_contents
+from pyswarm.cli.deploy.planning.contents import FileKey, compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.common.docker.labels import ONE_OFF_LABEL
 from pyswarm.common.docker.object_names import MAX_FILE_NAME_CHARS

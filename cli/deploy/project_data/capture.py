@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Any
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.plan import ProjectPlan
+from pyswarm.cli.deploy.planning.plan import ProjectPlan
 from pyswarm.cli.deploy.project_data.requests import POLL_S, ask, newest_backup, operation
 from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit, warn

@@ -6,8 +6,8 @@ from typing import Any, NamedTuple
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
+from pyswarm.cli.deploy.current.snapshot import take_snapshot
 from pyswarm.cli.deploy.project_data.requests import ask, operation
-from pyswarm.cli.deploy.snapshot import take_snapshot
 from pyswarm.cli.deploy.waiting.watch import wait_until_up
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import emit, note, table, truncated_id, warn

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, NamedTuple
 
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.units import parse_time
 from pyswarm.cli.specs.mode import completions_of, is_job, mode_of
 from pyswarm.cli.specs.schedule import has_schedule, is_scheduled, schedule_status

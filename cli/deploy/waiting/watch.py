@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.outages import asked_again
-from pyswarm.cli.deploy.dependencies import dependencies_of, with_dependencies
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
+from pyswarm.cli.deploy.current.dependencies import dependencies_of, with_dependencies
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, snapshot_of, take_snapshot
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
 from pyswarm.cli.shared.errors import CliError, Detached
 from pyswarm.cli.shared.output import fail_with, note

@@ -11,7 +11,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import swarm_if_admin
 from pyswarm.cli.commands.compose.targets import services_argument, targets
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import Row, emit, emit_lines, fail_with, table, truncated_id, warn

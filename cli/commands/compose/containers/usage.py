@@ -6,7 +6,7 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.targets import services_argument, targets
 from pyswarm.cli.commands.service.stats import COLUMNS, follow_stats
 from pyswarm.cli.commands.service.top import processes
-from pyswarm.cli.deploy.snapshot import poll_snapshot
+from pyswarm.cli.deploy.current.snapshot import poll_snapshot
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import Row, emit, fail_with, list_rows, table, truncated_id
 from pyswarm.cli.tasks.running import RunningTask

@@ -7,7 +7,7 @@ from pyswarm.cli.api.stack_objects import listed
 from pyswarm.cli.commands.compose.project import current_project
 from pyswarm.cli.commands.compose.targets import services_argument
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.stopping import request
+from pyswarm.cli.deploy.applying.stopping import request
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.cli.shared.output import fail_with, note, warn

@@ -12,8 +12,8 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.stack_objects import remove_services, swarm_if_admin
 from pyswarm.cli.commands.compose.ps import container_state
 from pyswarm.cli.commands.compose.targets import SelectedServices, services_argument, targets
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
-from pyswarm.cli.deploy.stopping import stop_services
+from pyswarm.cli.deploy.applying.stopping import stop_services
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
 from pyswarm.cli.deploy.storage.removal import remove_volumes
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError

@@ -11,10 +11,10 @@ from pyswarm.cli.api.client import Client
 from pyswarm.cli.api.conflicts import retry_on_conflict
 from pyswarm.cli.commands.compose.targets import SelectedServices, services_argument, targets, timeout_option
 from pyswarm.cli.composefile.convert.names import service_name
-from pyswarm.cli.deploy.dependencies import dependencies_of, in_groups, with_dependencies
-from pyswarm.cli.deploy.sidecars import why_blocked
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
-from pyswarm.cli.deploy.stopping import progress, request, stop_services
+from pyswarm.cli.deploy.applying.stopping import progress, request, stop_services
+from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups, with_dependencies
+from pyswarm.cli.deploy.current.sidecars import why_blocked
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.waiting.health import is_complete_job, wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for, wait_until_up
 from pyswarm.cli.parsing.base import command, pass_client

@@ -6,7 +6,7 @@ import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.targets import services_argument, targets, timeout_option
-from pyswarm.cli.deploy.stopping import progress, request, stop_at_once, stop_services
+from pyswarm.cli.deploy.applying.stopping import progress, request, stop_at_once, stop_services
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.output import note

@@ -9,7 +9,7 @@ import click
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.down import remove_project
 from pyswarm.cli.commands.compose.targets import targets
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.waiting.health import wanted_count
 from pyswarm.cli.deploy.waiting.watch import wait_for
 from pyswarm.cli.parsing.base import command, pass_client

@@ -19,7 +19,7 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import emit
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
 _STOP_TIMEOUT_S = 300.0
 _POLL_S = 1.0

@@ -24,7 +24,7 @@ from pyswarm.common.types import NodeDescription
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Volume
-    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
 
 def project_facts(

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest
 from pyswarm.cli.deploy.storage.data_guard.decide import GuardDecision, decide, require_answer
 from pyswarm.cli.deploy.storage.data_guard.facts import ProjectFacts

@@ -9,7 +9,7 @@ from pyswarm.common.docker.labels import IMAGE_VOLUME_LABEL, IMAGE_VOLUMES_LABEL
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
-    from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+    from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 
 
 def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[str]:

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.deploy.addresses import addresses_of, swarm_address
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.reporting.addresses import addresses_of, swarm_address
 from pyswarm.cli.deploy.waiting.health import Phase, ProjectHealth
 
 START = datetime(2030, 1, 1, tzinfo=UTC)

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.dependencies import dependencies_of, in_groups
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
+from pyswarm.cli.deploy.current.dependencies import dependencies_of, in_groups
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot, take_snapshot
 from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import emit, note, warn
 from pyswarm.cli.tasks.states import has_ended, is_live, is_stopped, rank, state_of

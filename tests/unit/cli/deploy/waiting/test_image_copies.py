@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from pyswarm.cli.deploy import image_copies
+from pyswarm.cli.deploy.waiting import image_copies
 from pyswarm.cli.shared.errors import DaemonError, Unsupported
 
 COMING = {"Name": "app:1", "Hostname": "h2", "State": "coming", "Received": 0, "Total": 2000, "Error": ""}

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.tasks.states import is_live

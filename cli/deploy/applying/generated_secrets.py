@@ -18,7 +18,7 @@ from pyswarm.cli.api.stack_objects import filters_of, listed
 from pyswarm.cli.composefile.convert.stack import FileObject
 from pyswarm.cli.composefile.project.model import Project
 from pyswarm.cli.composefile.syntax.merge import Config
-from pyswarm.cli.deploy.contents import compare_contents
+from pyswarm.cli.deploy.planning.contents import compare_contents
 from pyswarm.cli.deploy.stack.deployment import StackFile
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.specs.domains import served_domains, url_of
 from pyswarm.cli.specs.ipv6_ports import is_ipv6_only
 from pyswarm.cli.tasks.states import is_running

@@ -11,13 +11,14 @@ from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
 from pyswarm.cli.composefile.convert.names import service_name
 from pyswarm.cli.composefile.project.model import MovedIn, Project
-from pyswarm.cli.deploy.contents import ContentChanges, compare_contents, file_references
-from pyswarm.cli.deploy.databases import require_one_writer
-from pyswarm.cli.deploy.ownership import is_foreign, orphans
-from pyswarm.cli.deploy.protection import left_unprotected
-from pyswarm.cli.deploy.sidecars import owners
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot, take_snapshot
-from pyswarm.cli.deploy.spec_diff import Difference, differences
+from pyswarm.cli.deploy.current.ownership import is_foreign, orphans
+from pyswarm.cli.deploy.current.sidecars import owners
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, take_snapshot
+from pyswarm.cli.deploy.planning.contents import ContentChanges, compare_contents, file_references
+from pyswarm.cli.deploy.planning.databases import require_one_writer
+from pyswarm.cli.deploy.planning.protection import left_unprotected
+from pyswarm.cli.deploy.planning.spec_diff import Difference, differences
+from pyswarm.cli.deploy.planning.unapplied import changed_networks
 from pyswarm.cli.deploy.stack.deployment import DeploymentSteps, StackDeployer, StackFile, allowed_by_policy
 from pyswarm.cli.deploy.stack.service_request import ServiceRequest, image_of, service_request, with_pulled_image
 from pyswarm.cli.deploy.stack.takeover import Takeover
@@ -47,7 +48,6 @@ from pyswarm.cli.deploy.storage.placement.gather import complete_volumes
 from pyswarm.cli.deploy.storage.placement.place import place_data
 from pyswarm.cli.deploy.storage.settings import VolumeChange, before_conversions, update_volumes, volume_changes
 from pyswarm.cli.deploy.traefik.routes import connect_others, with_routes
-from pyswarm.cli.deploy.unapplied import changed_networks
 from pyswarm.cli.deploy.waiting.health import halted, is_complete_job
 from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.specs.digests import ImageResolver

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from pyswarm.cli.api.client import Client
-from pyswarm.cli.deploy.snapshot import ProjectSnapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.text import escaped
 

@@ -9,7 +9,7 @@ import pytest
 
 from pyswarm.cli.composefile.project.load import load_project
 from pyswarm.cli.composefile.project.model import ProjectOptions
-from pyswarm.cli.deploy.generated_secrets import deploying_secrets, generate_secrets
+from pyswarm.cli.deploy.applying.generated_secrets import deploying_secrets, generate_secrets
 from pyswarm.cli.shared.errors import CliError
 
 PROJECT = """
