@@ -51,7 +51,11 @@ def status(client: Client, form: str | None, watch: bool) -> None:
 
 
 def _fetch(client: Client) -> Any:
-    """A context sends ``swarm init`` to its own host. If that has not answered, the command names who has."""
+    """Returns the swarm's status from the API.
+
+    If a context has fallen back to another manager over SSH, the suggested ``swarm init`` commands get ``-H`` with
+    that manager's URL. Otherwise the context would send them to its own host, which has not answered.
+    """
     found, url = client.get(_PATH), client.host.endpoint.url
     if client.host.own_node_id and url.startswith("ssh://"):
         init_there = command_line("pyswarm", option("-H", url), "swarm", "init")
@@ -70,7 +74,9 @@ def _show(found: Any, form: str | None) -> None:
 
 
 def _watch(client: Client, found: Any, form: str | None) -> None:
-    """Redraws a terminal; other output gets each change. It outlasts a restart of the daemon."""
+    """Fetches and shows the status every second, until it is interrupted. A terminal is redrawn, and other output
+    gets the status whenever it has changed. Watching goes on through a restart of the daemon.
+    """
     redraws = not form and sys.stdout.isatty()
     shown = None
     while True:
@@ -94,7 +100,9 @@ def _watch(client: Client, found: Any, form: str | None) -> None:
 
 
 def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
-    """As many of the first lines as a terminal shows without scrolling, since the worst problems come first."""
+    """Returns as many of the first lines as a terminal shows without scrolling, with a note if lines were cut. The
+    worst problems come first, so they stay visible.
+    """
     free_rows = rows - 2  # for the note and the cursor
     for count, line in enumerate(lines):
         free_rows -= max(math.ceil(len(line) / columns), 1)
@@ -104,7 +112,9 @@ def fitted(lines: list[str], columns: int, rows: int) -> list[str]:
 
 
 def status_lines(found: Any) -> list[str]:
-    """The verdict, the swarm in numbers, and a paragraph for each problem."""
+    """Returns the status as lines to print: the verdict, the swarm in numbers, a paragraph for each problem and
+    notice, and what the loss of a host would cost.
+    """
     problems, summary = found["Problems"], found["Summary"]
     errors = sum(each["Severity"] == "error" for each in problems)
     counts = ((errors, "error"), (len(problems) - errors, "warning"))
@@ -134,13 +144,15 @@ def status_lines(found: Any) -> list[str]:
 
 
 def _notice_lines(unprotected: Sequence[Any]) -> list[str]:
-    """A paragraph for the data without a copy on another host. What has the same remedy comes together."""
+    """Returns the lines of the notice about data that has no copy on another host. Entries with the same remedy
+    are listed together.
+    """
     lines = ["", *_wrapped("NOTICE", "This data has no copy on another host")] if unprotected else []
     for remedy, group in groupby(unprotected[:_MAX_NOTICES], key=itemgetter("Remedy")):
         for each in group:
             users = f", used by {abridged(each['Services'])}" if each["Services"] else ""
             lines += _wrapped(f"  {each['Kind'].capitalize()}:", f"{each['Name']} on {each['Hostname']}{users}")
-        # Not wrapped, as it may end with a command.
+        # The remedy is not wrapped, as it may end with a command.
         lines.append("  Remedy:".ljust(len(_INDENT)) + escaped(remedy))
     if (more := len(unprotected) - _MAX_NOTICES) > 0:
         lines.append(f"and {more} more, which 'pyswarm volume ls' shows")
@@ -169,12 +181,14 @@ def _problem_lines(problem: Any, now: datetime) -> list[str]:
     for label, texts in fields.items():
         for number, text in enumerate(texts):
             lines += _wrapped("" if number else f"  {label}:", text)
-    # Not wrapped, so that they can be copied.
+    # Commands are not wrapped, so that they can be copied.
     return lines + [f"  $ {each}" for each in problem["Commands"]]
 
 
 def _wrapped(label: str, text: str) -> list[str]:
-    """Returns the lines of a labelled text. A command stays on one line, so that it can be pasted."""
+    """Returns a text wrapped into indented lines, with the label before the first line. A quoted command stays on
+    one line, so that it can be pasted.
+    """
     text, command_count = QUOTED_COMMAND.subn(lambda match: match[0].replace(" ", _KEPT_SPACE), escaped(text))
     lines = textwrap.wrap(
         text,

@@ -1,4 +1,4 @@
-"""Shows the plan for the loss of a host."""
+"""Fetches the plan for the loss of a host from the managers, and formats it for the terminal."""
 
 from typing import Any
 
@@ -9,18 +9,22 @@ from pyswarm.common.text import abridged, escaped
 
 
 def fetch_plan(client: Client, ref: str, **query: str) -> Any:
-    """The plan for the node that ``ref`` names; ``self`` is this one."""
+    """Returns the managers' plan for the loss of the node that ``ref`` names. ``self`` names the client's own
+    node, which with a context is that context's host.
+    """
     return client.get("/pyswarm/host-loss", node=own_id(client) if ref == "self" else ref, **query)[0]
 
 
 def is_complete(plan: Any) -> bool:
-    """Whether the swarm and all tasks, volumes and domains continue."""
+    """Returns whether the quorum and all tasks, volumes and domains would continue by the plan."""
     has_problem = any(each["Problem"] for each in (*plan["Services"], *plan["Groups"]))
     return not (has_problem or plan["Quorum"] or plan["Domains"])
 
 
 def plan_lines(plan: Any) -> list[str]:
-    """A row for each service, and a line for everything else that is at stake."""
+    """Returns the plan as lines to print: a table with a row for each service, and a line for each unused volume,
+    domain or other matter that is at stake.
+    """
     rows = [(service["Name"], service["Text"]) for service in plan["Services"]]
     lines = table([("SERVICE", "PLAN"), *rows]).splitlines() if rows else []
     others = [_unused_volumes(group) for group in plan["Groups"] if not group["ServiceIds"]]
@@ -36,6 +40,7 @@ def plan_lines(plan: Any) -> list[str]:
 
 
 def _unused_volumes(group: Any) -> str:
+    """Returns a sentence on what becomes of a group of volumes that no service mounts."""
     names = abridged([volume["Name"] for volume in group["Volumes"]])
     if problem := group["Problem"]:
         return (

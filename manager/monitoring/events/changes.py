@@ -1,7 +1,8 @@
 """Converts changes of the store to Docker's events. Pure.
 
 Most changes of the store make no event. A service counts as updated when its spec or the state of its update
-changes, a node when its spec, its state, its role among the managers or its number of nearly full volumes does.
+changes, and when it is stopped or started. A node counts as updated when its spec, its state, its role among the
+managers or its number of nearly full volumes changes.
 """
 
 from datetime import datetime
@@ -23,8 +24,11 @@ Action = Literal["create", "update", "remove"]
 
 
 def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEvent | None:
-    """The event for a change, None if there is none. ``now_ns`` is the time of a removal; objects have the
-    others."""
+    """Returns the event for the creation, update or removal of a stored object, or None if the change makes no
+    event.
+
+    ``now_ns`` is used only as the time of a removal. Other events take their time from the object.
+    """
     obj = new if new is not None else old
     if isinstance(new, Volume):
         return _standby_changed(old if isinstance(old, Volume) else None, new)
@@ -52,7 +56,9 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
 
 
 def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent | None:
-    """A new or relabelled version is an update of its secret or config. Removing an old one is no event."""
+    """Returns an update event of a secret or config if one of its versions was added or has got another spec, and
+    None for any other change of a version.
+    """
     if not file.number or (isinstance(old, Secret | Config) and old.spec == file.spec):
         return None
     event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _ns(file.updated_at))
@@ -60,7 +66,12 @@ def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent 
 
 
 def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
-    """To users a backup is removed before its record is, and its copies do not come and go."""
+    """Returns the event for a backup that was made or marked as removed, and None for any other change of its
+    record.
+
+    To users a backup is gone once it is marked as removed, although its record stays for longer. Adding or
+    dropping a second copy of a backup makes no event.
+    """
     if backup.is_dropped or (old is None and backup.copy_of):
         return None
     if isinstance(old, Backup) and (old.is_removed or not backup.is_removed):
@@ -71,7 +82,9 @@ def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
 
 
 def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:
-    """An operation makes an event when it begins and when it ends."""
+    """Returns the event for an operation that has just begun or ended, and None for any other change of the
+    operation.
+    """
     if isinstance(old, Operation) and (old.state.ended or not op.state.ended):
         return None
     found = {"name": op.spec.name, "kind": op.spec.kind, "state": op.state.value, "error": op.error}
@@ -80,6 +93,7 @@ def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None
 
 
 def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
+    """Returns a ``standby`` event if the state of the volume's standby has changed, and None otherwise."""
     if (attributes := _standby_change(old, new)) is None:
         return None
     time_ns, labels = _ns(new.updated_at), new.spec.labels
@@ -89,7 +103,10 @@ def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
 
 
 def task_changed(old: Task | None, new: Task | None, service: Service | None, now_ns: int) -> ClusterEvent | None:
-    """As ``described``, for a task. It has the present labels of its ``service``, as they decide who sees it."""
+    """Returns the event for the creation, update or removal of a task, or None if the change makes no event.
+
+    The event has the present labels of the task's ``service``, because they decide which users see the event.
+    """
     task = new or old
     if task is None or (attributes := _task_change(old, new)) is None:
         return None
@@ -104,7 +121,7 @@ def task_changed(old: Task | None, new: Task | None, service: Service | None, no
 
 
 def leader_changed(node: Node, *, leads: bool, now_ns: int) -> ClusterEvent:
-    """The event for a manager that begins or ceases to lead, which the store does not know."""
+    """Returns the event for a manager that begins or ceases to lead. No change of the store shows who leads."""
     words = {True: "true", False: "false"}
     attributes = {"name": _name(node), "leader.old": words[not leads], "leader.new": words[leads]}
     return _event(node, "update", attributes, now_ns)
@@ -132,7 +149,7 @@ def _ns(moment: datetime) -> int:
 
 
 def _changes(old: Stored, new: Told) -> dict[str, str] | None:
-    """The attributes of an update event; None if the change makes no event."""
+    """Returns the attributes for the update event of an object, or None if the change makes no event."""
     changes: dict[str, str] = {}
     if isinstance(new, Service) and isinstance(old, Service):
         changes = _service_changes(old, new)
@@ -143,6 +160,7 @@ def _changes(old: Stored, new: Told) -> dict[str, str] | None:
 
 
 def _pair(changes: dict[str, str], name: str, old: object, new: object) -> None:
+    """Adds the attributes ``NAME.old`` and ``NAME.new`` to ``changes`` if the two values differ."""
     if old != new:
         changes[f"{name}.old"], changes[f"{name}.new"] = str(old), str(new)
 
@@ -178,18 +196,24 @@ def _node_changes(old: Node, new: Node) -> dict[str, str]:
 
 
 def _nearly_full(node: Node) -> str:
-    """How many volumes are nearly full. Their names are not for all users who see the node."""
+    """Returns the number of the node's nearly full volumes. Their names are left out, because a user who may see
+    the node may not be allowed to see its volumes.
+    """
     space = node.description.volume_space
     return str(len(space.nearly_full) if space is not None else 0)
 
 
 def _reachability(node: Node) -> str:
-    """The same as ``node ls`` shows: a manager whose node is away is unreachable."""
+    """Returns a manager's reachability as ``node ls`` shows it: "unreachable" if its node is away, and else
+    "reachable".
+    """
     return "unreachable" if node.status.is_away else "reachable"
 
 
 def _standby_change(old: Volume | None, new: Volume) -> dict[str, str] | None:
-    """The attributes of the event for a change of the volume; None if it makes none, as a usual round does."""
+    """Returns the attributes for a ``standby`` event, or None if the state, node and error of the volume's standby
+    are unchanged. A routine round of replication therefore makes no event.
+    """
     before, after = _standby_facts(old) if old is not None else {"state": "off"}, _standby_facts(new)
     if before == after:
         return None
@@ -200,6 +224,9 @@ def _standby_change(old: Volume | None, new: Volume) -> dict[str, str] | None:
 
 
 def _standby_facts(volume: Volume) -> dict[str, str]:
+    """Returns the state, node and error of the volume's standby as attributes of an event, without empty
+    values.
+    """
     state = volume.replication
     if (status := state.sync_status) is not None:
         standby_id = state.synchronous.roles.standby_id if state.synchronous is not None else ""
@@ -217,8 +244,12 @@ def _standby_facts(volume: Volume) -> dict[str, str]:
 
 
 def _task_change(old: Task | None, new: Task | None) -> dict[str, str] | None:
-    """The attributes of the event for a change of a task; None unless it is created or removed, or changes its
-    state, its desired state or its health. Users' own containers make none."""
+    """Returns the attributes for the event of a task that was created or removed, or has changed its state,
+    desired state or health.
+
+    Returns None for any other change, and for a task that only stands for a standalone container on an overlay
+    network.
+    """
     task = new or old
     if task is None or task.is_attachment:
         return None

@@ -1,8 +1,9 @@
-"""Follows the store, remembers the last events, and passes new ones on to the clients that watch.
+"""Follows the store, remembers the last events, and passes new events on to the clients that watch.
 
 Every manager has its own feed, leader or not. A manager that starts makes no events from the changes it catches up
-with. If the feed missed changes of the store, it compares all objects and makes events from the differences;
-those of tasks are lost then.
+with. If the feed has missed changes of the store, it compares services, nodes, networks, secrets and configs with
+their last known state, and makes events from the differences. The missed events of other objects, such as tasks,
+are lost.
 """
 
 import asyncio
@@ -38,8 +39,11 @@ START_POLL_S = 0.05
 
 
 class EventFeed:
-    """``run`` it as long as the manager runs, and call ``check_leader`` when the leader may have changed.
-    ``caught_up`` returns whether the store is current."""
+    """Turns the changes of one manager's store into events, and streams the events to the clients that watch.
+
+    Call ``run`` for as long as the manager runs, and ``check_leader`` when the leader may have changed.
+    ``caught_up`` returns whether the store is current.
+    """
 
     def __init__(
         self,
@@ -55,17 +59,18 @@ class EventFeed:
         self._caught_up = caught_up
         self._clock = clock
         self._ring: deque[ClusterEvent] = deque(maxlen=REMEMBERED)
-        #: Apart, so that one large deployment does not displace all other events.
+        #: The last events of tasks. They are kept apart, so that one large deployment does not displace all other
+        #: events.
         self._task_ring: deque[ClusterEvent] = deque(maxlen=REMEMBERED)
         self._watchers: set[_Watcher] = set()
         self._known: dict[str, Told] = {}
-        #: None until the manager is current.
+        #: The ID of the last known leader. It is None until this manager's store has caught up.
         self._leader_id: str | None = None
         gauge = Gauge("pyswarm_event_watchers", "Clients that watch events", registry=collectors)
         gauge.set_function(lambda: len(self._watchers))
 
     async def run(self) -> None:
-        """Follows the store until cancelled."""
+        """Waits until the store has caught up, and then makes events from its changes until cancelled."""
         while not self._caught_up():
             await self._clock.sleep(START_POLL_S)
         self._leader_id = self._present_leader()
@@ -86,6 +91,7 @@ class EventFeed:
                     self._changed(event.obj.id, event.old, event.new)
 
     def _compare(self, view: View) -> None:
+        """Makes events for the objects in ``view`` that differ from their last known state."""
         present = _objects(view)
         for object_id in self._known.keys() | present.keys():
             old, new = self._known.get(object_id), present.get(object_id)
@@ -101,7 +107,7 @@ class EventFeed:
         self._tell(event)
 
     def check_leader(self) -> None:
-        """Makes events if another manager leads now."""
+        """Makes an event for the old and for the new leader, if the leader has changed since the last call."""
         old_id, leader_id = self._leader_id, self._present_leader()
         if old_id is None or not leader_id or leader_id == old_id:
             return
@@ -120,6 +126,7 @@ class EventFeed:
         return round(self._clock.now() * 1_000_000) * 1000
 
     def _tell(self, event: ClusterEvent | None) -> None:
+        """Remembers an event, and queues it for every client that watches events of its type."""
         if event is None:
             return
         is_of_task = event.type == "task"
@@ -133,8 +140,12 @@ class EventFeed:
     async def watch(
         self, since_ns: int, origin: Origin | None = None, *, with_tasks: bool = False
     ) -> AsyncGenerator[list[ClusterEvent], None]:
-        """The events since a time, then new ones as they happen. The first list may be empty, and is for time
-        0. A user gets only those of what they see."""
+        """Yields a list of the remembered events since ``since_ns``, and then lists of new events as they happen.
+
+        The first list may be empty, and is always empty if ``since_ns`` is 0. A user gets only the events of
+        objects that the user may see. Raises Unavailable if too many clients watch, or if this client falls too
+        far behind.
+        """
         if len(self._watchers) >= MAX_WATCHERS:
             raise Unavailable(f"{MAX_WATCHERS} clients watch events already, which is as many as there may be")
         watcher = _Watcher(with_tasks)
@@ -154,7 +165,7 @@ class EventFeed:
 
 
 class _Watcher:
-    """The events that one client has not been sent yet."""
+    """A bounded queue of the events that have not been sent to one client yet."""
 
     def __init__(self, with_tasks: bool) -> None:
         self.with_tasks = with_tasks
@@ -171,8 +182,9 @@ class _Watcher:
         self._wakeup.set()
 
     async def get(self) -> list[ClusterEvent]:
-        """Waits for events and returns all there are. Raises Unavailable after the last one if others were
-        lost."""
+        """Waits for events, and returns all that are queued. If the queue has overflowed, raises Unavailable once
+        the queued events have been returned.
+        """
         while not self._waiting and not self._lost:
             self._wakeup.clear()
             await self._wakeup.wait()
@@ -183,7 +195,7 @@ class _Watcher:
 
 
 def _objects(view: View) -> dict[str, Told]:
-    """All objects whose changes make events, by id."""
+    """Returns all services, nodes, networks, secrets and configs, by ID."""
     objects: Iterable[Told] = chain(
         view.services.values(),
         view.nodes.values(),
@@ -195,7 +207,7 @@ def _objects(view: View) -> dict[str, Told]:
 
 
 class EventsServicer(events_pb2_grpc.EventsServicer):
-    """The Events service. Calls are not forwarded to the leader, as every manager has the events.
+    """Implements the gRPC service Events. Calls are not forwarded to the leader, as every manager has the events.
 
     Only managers may call (``proto.roles``).
     """
@@ -204,7 +216,7 @@ class EventsServicer(events_pb2_grpc.EventsServicer):
         self._feed = feed
 
     async def Watch(self, request: pb.WatchEventsRequest, context: Any) -> AsyncIterator[pb.WatchEventsMessage]:
-        """Events of what the caller sees, as they happen."""
+        """Streams the events of the objects that the caller may see, as the events happen."""
         origin = origin_in(context.invocation_metadata() or ())
         batches = self._feed.watch(request.since_ns, origin, with_tasks=request.with_tasks)
         async with errors_to_caller(context), aclosing(batches):

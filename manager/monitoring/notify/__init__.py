@@ -1,1 +1,3 @@
-"""Sends the problems of the status to people, and calls the heartbeat URL."""
+"""Notifies people of the problems that ``pyswarm status`` lists, and calls the heartbeat URL of an outside
+monitor.
+"""

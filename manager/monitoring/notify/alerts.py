@@ -1,4 +1,18 @@
-"""Decides which problems are announced, and which are over. Pure."""
+"""Decides when a problem of the swarm's status is announced to people, and when it is reported as resolved. Pure.
+
+An alert is the stored record that a problem was announced. The rules:
+
+- A problem is announced once it has lasted for a minute. Other problems that have lasted for 30 s go along with
+  it.
+- A problem is announced once. Only a warning that has become an error is announced again.
+- Nothing is announced during a silence. The silence of ``node reboot`` holds back only the problems that the
+  reboot causes (``reboot_effects.py``).
+- A warning that follows from the loss of a node is not announced, as the node's own problem is.
+- A problem is resolved once it has been gone for a minute, unless it may only be hidden (``hidden_problems.py``).
+  A problem that has come back within a day must be gone for an hour, and a problem with the data of a removed node
+  for 15 minutes.
+- A new leader resolves nothing in its first two minutes.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
@@ -17,25 +31,31 @@ from pyswarm.manager.volume_data.roles.nodes import standby_id
 
 #: For how long a problem must last to be announced, and be gone to be resolved.
 ANNOUNCE_AFTER_S = RESOLVE_AFTER_S = 60.0
-#: A problem of this age goes along with one that is due, as they probably have one cause.
+#: A problem of this age is announced together with another problem that is due, as both probably have one cause.
 GROUP_AFTER_S = 30.0
 #: A problem that returns within ``FLAP_WINDOW`` is flapping, and must be gone for longer.
 FLAP_WINDOW = timedelta(days=1)
 RESOLVE_FLAPPING_AFTER_S = 3600.0
-#: A volume that was recovered from a removed node shows its problems again only when its first copies fail.
+#: For how long a problem with the data of a removed node must be gone. After the volume is recovered on another
+#: node, its problems show again only when its first backup or standby there fails.
 RESOLVE_RECOVERED_AFTER_S = 900.0
-#: A new leader may take this long to learn of problems that only nodes know.
+#: For how long a new leader resolves nothing. It may take this long to learn of problems that only nodes know.
 TAKEOVER_S = 120.0
 MAX_ALERTS = MAX_PROBLEMS
 _MAX_AFFECTED = 20
-#: A lost host has these problems before it is down.
+#: The last parts of the IDs of the problems that a lost host has before it counts as down. They share one alert
+#: with the problem that the node is down.
 _EARLY_SIGNS = ("role", "heartbeats")
 _FLAPPING = "It has come back, so it counts as resolved only after it has been gone for an hour."
 
 
 @dataclass(frozen=True)
 class Timers:
-    """Since when one manager has seen what, by its monotonic clock and by the ids of alerts."""
+    """Records since when one manager has seen each problem present, as an error, or absent.
+
+    The keys are the IDs of alerts, and the times are those of the manager's monotonic clock. ``began_s`` is when
+    the manager began to watch the status.
+    """
 
     began_s: float
     present: Mapping[str, float] = field(default_factory=dict)
@@ -43,12 +63,14 @@ class Timers:
     absent: Mapping[str, float] = field(default_factory=dict)
     #: The problems that the silence of a reboot holds back. Their time begins when the silence ends.
     held_back: Set[str] = frozenset()
-    #: The problems that the status has listed, under this ID or with the same title under another one.
+    #: The IDs of the alerts whose problems the last status has listed, under the same ID or with the same title.
     listed: Set[str] = frozenset()
 
 
 def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Timers:
-    """The timers after a look at the status."""
+    """Returns the timers updated with a new status: timers start for problems that have appeared or disappeared,
+    and continue for the unchanged problems.
+    """
     problems = _by_alert(status)
     unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
     lost = {node_id for node_id in unready if f"node/{node_id}" in problems}
@@ -77,7 +99,11 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
 
 
 def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: View, now_s: float) -> Notifications:
-    """``stored`` with the alerts and notifications that are due. ``timers`` have observed this status."""
+    """Returns ``stored`` with its alerts updated, and with the announcements and resolutions that are due added to
+    its queue.
+
+    ``timers`` must be what ``observe`` has returned for this ``status``.
+    """
     now, problems = status.time, _by_alert(status)
     alerts = {each.id: each for each in stored.alerts if now - (each.resolved_at or now) < FLAP_WINDOW}
     told = []
@@ -114,7 +140,7 @@ def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> 
 
 
 def _resolve_after_s(alert: Alert, view: View) -> float:
-    """Returns for how long the problem of an alert must be gone."""
+    """Returns for how long the problem of an alert must be gone before the alert is resolved."""
     if alert.is_flapping:
         return RESOLVE_FLAPPING_AFTER_S
     is_about_data = alert.id.startswith(("volume/", "backup/"))
@@ -124,7 +150,9 @@ def _resolve_after_s(alert: Alert, view: View) -> float:
 
 
 def _by_alert(status: SwarmStatus) -> dict[str, Problem]:
-    """The worst problem for each alert."""
+    """Returns the status's problems by the ID of their alert. If several problems share an alert, the worst is
+    kept.
+    """
     found: dict[str, Problem] = {}
     for problem in status.problems:
         subject, _, aspect = problem.id.rpartition("/")
@@ -133,7 +161,9 @@ def _by_alert(status: SwarmStatus) -> dict[str, Problem]:
 
 
 def _unannounced(timers: Timers, alerts: Mapping[str, Alert], now_s: float) -> Iterator[tuple[str, float]]:
-    """The ages of new problems, and of errors that were announced as warnings."""
+    """Yields the alert ID and the age in seconds of each problem that still has to be announced: a new problem, or
+    an error that was announced only as a warning.
+    """
     for key, since_s in timers.present.items():
         alert = alerts.get(key)
         if alert is None or alert.resolved_at is not None:
@@ -156,7 +186,9 @@ def _held_back(timers: Timers, rebooted_ids: Set[str], problems: Mapping[str, Pr
 
 
 def _follows_from(lost: Set[str], problem: Problem, view: View) -> bool:
-    """Whether it is a warning that the loss of these nodes explains."""
+    """Returns whether the problem is a warning that is explained by the loss of the nodes whose IDs are in
+    ``lost``.
+    """
     if not lost or problem.severity is Severity.ERROR or problem.kind == "node":
         return False
     is_about_copies = problem.kind == "backup" and problem.id.endswith("/copy")
@@ -164,6 +196,9 @@ def _follows_from(lost: Set[str], problem: Problem, view: View) -> bool:
 
 
 def _nodes_of(problem: Problem, view: View) -> tuple[str, ...]:
+    """Returns the IDs of the nodes that a problem is about. Problems of the swarm, a service or a domain have
+    none.
+    """
     if problem.kind in ("swarm", "service", "domain"):
         return ()
     subject = problem.id.partition("/")[2]

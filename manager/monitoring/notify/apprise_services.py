@@ -1,10 +1,10 @@
-"""Delivers a message to a service of Apprise, in the child process.
+"""Delivers a message through the Apprise library to a service such as mail or a chat. Runs in the child process.
 
 - A message is one request for each recipient. Its text is summarised to fit the service, and never split.
 - A text that the service refuses is shortened twice, and then given up.
-- A message that one recipient has got is not repeated for the others, as it would reach that recipient again.
-- A pager gets only what is still a problem, because it opens an incident for every message.
-- Apprise also reports success when it had nothing to do, so its requests are watched.
+- Once one recipient has got a message, the delivery is not retried, as a retry would reach that recipient again.
+- A pager gets no notifications of resolved problems, because it opens an incident for every message.
+- Apprise also reports success when it has sent nothing, so its requests are recorded and checked.
 """
 
 import io
@@ -46,7 +46,7 @@ PAGERS = frozenset(
         "opsimates", "pagerduty", "pagertree", "signl4", "spike", "splunk", "squadcast", "victorops", "xmatters",
     }
 )  # fmt: skip
-#: These write to a log, which does not answer.
+#: The schemes of the services that write to a log, and so never confirm a message.
 _ONE_WAY_SCHEMES = ("syslog", "rsyslog")
 #: Apprise assumes 7,800 characters, but a server with the default settings refuses 4,096 bytes.
 _NTFY_LIMIT_BYTES = 4095
@@ -61,7 +61,9 @@ _TEXT = apprise.NotifyFormat.TEXT
 
 
 def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
-    """Checks a URL of Apprise, or sends a message to it."""
+    """Sends the order's message to its Apprise URL, or only validates the URL if the action is ``check``. Returns
+    the outcome.
+    """
     scheme = order.url.partition("://")[0].lower()
     asset = apprise.AppriseAsset(app_id="pyswarm", app_desc="pyswarm", async_mode=False)
     try:
@@ -109,7 +111,9 @@ def _missing_requirement(scheme: str) -> str:
 
 
 def _versions(service: apprise.NotifyBase, scheme: str, message: Message) -> Iterator[tuple[str, str]]:
-    """Yields a title and a text that fit the service, and then shorter ones."""
+    """Yields a title and a text that fit the service's size limit, and then shorter versions to try if the service
+    refuses the text.
+    """
     is_ntfy = scheme in ("ntfy", "ntfys")
     limit_bytes = _NTFY_LIMIT_BYTES if is_ntfy else service.body_maxlen
     # Apprise would put the title before the text of such a service, which would then have its first line twice.
@@ -138,7 +142,11 @@ def _versions(service: apprise.NotifyBase, scheme: str, message: Message) -> Ite
 
 @dataclass
 class _Traffic:
-    """What Apprise has done. ``statuses`` are those of HTTP, and ``has_connected`` covers other protocols."""
+    """Records the network activity and the log of Apprise during one delivery.
+
+    ``statuses`` are the HTTP status codes of the responses. ``has_connected`` shows that a socket was connected,
+    which covers other protocols.
+    """
 
     statuses: list[int] = field(default_factory=list)
     has_connected: bool = False
@@ -183,7 +191,9 @@ def _send(
 
 @contextmanager
 def _watched(service: apprise.NotifyBase) -> Iterator[_Traffic]:
-    """Records the requests of a service, and has it skip the recipients that an earlier attempt has reached."""
+    """Records the requests that Apprise makes for a service while the context is open. It also makes the service
+    skip the recipients that an earlier attempt has reached.
+    """
     traffic = _Traffic()
     send_request = requests.Session.request
 

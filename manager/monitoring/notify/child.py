@@ -9,7 +9,9 @@ from pyswarm.manager.monitoring.notify.webhook import call_url
 
 
 def carry_out(order: DeliveryOrder) -> DeliveryOutcome:
-    """Carries out an order with the adapter for its URL."""
+    """Carries out a delivery order: with a plain HTTP request for an HTTP or HTTPS URL, and with Apprise for any
+    other URL.
+    """
     if order.url.lower().startswith(("http://", "https://")):
         return call_url(order)
     # Imported here, as plain URLs do without the 30 MB of Apprise.

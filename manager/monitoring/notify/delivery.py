@@ -1,4 +1,4 @@
-"""The manager's side of the child process that delivers messages."""
+"""Builds the orders for the child process that delivers notifications, and runs that process for a manager."""
 
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -19,7 +19,9 @@ Deliver = Callable[[DeliveryOrder], Awaitable[DeliveryOutcome]]
 
 
 async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
-    """Implements ``Deliver``."""
+    """Has a child process carry out a delivery order, and returns the outcome. A child that gives no answer counts
+    as a failed delivery.
+    """
     try:
         return await call_child(child.__name__, order, DeliveryOutcome, timeout_s=TIMEOUT_S)
     except Unavailable as exc:
@@ -27,7 +29,9 @@ async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
 
 
 def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> DeliveryOrder:
-    """The order that sends notifications to a target as one message, or calls the heartbeat URL."""
+    """Returns the order that sends the notifications to a target as one message. For the heartbeat target, returns
+    the order that calls its URL.
+    """
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""

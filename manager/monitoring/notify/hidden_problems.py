@@ -2,8 +2,8 @@
 
 A problem may be hidden:
 
-- while the status omits problems;
-- while one of its nodes is not ready;
+- while the status omits problems because there are too many;
+- while one of the nodes that the problem is about is not ready;
 - if it is about a service or its domains: while that service fails for another cause, or has a task that is
   starting, because a new task has not yet shown whether it works.
 """
@@ -16,7 +16,7 @@ from pyswarm.common.types.notify import Alert
 from pyswarm.common.types.status import Severity, SwarmStatus
 from pyswarm.manager.consensus.state.view import View
 
-#: By then, the status lists a task that is still starting as a problem.
+#: For how long a starting task may hide a problem. After this time, the status lists the slow start as a problem.
 _LONGEST_START = START_GRACE + timedelta(minutes=1)
 
 
@@ -36,6 +36,9 @@ def may_be_hidden(alert: Alert, status: SwarmStatus, view: View) -> bool:
 
 
 def _has_other_problem(service_name: str, alert: Alert, status: SwarmStatus) -> bool:
+    """Returns whether the status lists another problem of the service that would take the place of the alert's
+    problem.
+    """
     for problem in status.problems:
         if service_name in problem.affected:
             return True

@@ -1,7 +1,7 @@
-"""Watches the status, and delivers what ``alerts`` queues.
+"""Watches the swarm's status, and delivers the notifications that ``alerts.py`` queues.
 
-The leader keeps its alerts and its queue in the store, so the next one continues. A manager without a leader can
-store nothing: it keeps the one alert about that in memory.
+The leader keeps its alerts and its queue in the store, so that the next leader continues with them. A manager
+without a leader can store nothing, so it keeps the alert about the missing leader in memory.
 """
 
 import asyncio
@@ -39,20 +39,27 @@ _FIRST_RETRY_S, _LONGEST_RETRY_S = 10.0, 300.0
 
 @dataclass
 class _Attempts:
+    """Tracks the deliveries to one target: the failures in a row, and when the next attempt is due."""
+
     due_s: float = -math.inf
     failures: int = 0
     backoff: Backoff = field(default_factory=lambda: Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S))
-    #: What must not be sent again, although the store has not yet taken it out of the queue.
+    #: The notifications that were delivered or given up, but may still be in the stored queue. They must not be
+    #: sent again.
     finished: set[Notification] = field(default_factory=set)
 
 
 def stored_in(view: View) -> Notifications:
-    """The swarm's targets, alerts and queue."""
+    """Returns the swarm's stored notification targets, alerts and queue. They are empty before the swarm
+    exists.
+    """
     return view.cluster.notifications if view.cluster is not None else Notifications()
 
 
 async def change(store: Store, changed: Callable[[Notifications], Notifications]) -> None:
-    """Stores what ``changed`` returns. Raises as ``Store.update``."""
+    """Replaces the swarm's stored notification state with what ``changed`` returns for it. Raises what
+    ``Store.update`` raises.
+    """
 
     def build(tx: Transaction) -> None:
         if (cluster := tx.view.cluster) is not None:
@@ -62,7 +69,11 @@ async def change(store: Store, changed: Callable[[Notifications], Notifications]
 
 
 class Notifier:
-    """``run`` it on every manager. It does nothing while the swarm has no target."""
+    """Announces the swarm's problems to its notification targets, and calls the heartbeat URL.
+
+    Every manager calls ``run``. The leader does the work, and another manager only announces that there is no
+    leader. Nothing happens while the swarm has no target.
+    """
 
     def __init__(
         self,
@@ -84,7 +95,7 @@ class Notifier:
         self._deliver = deliver
         self._owner = TaskGroupOwner("notify")
         self._running: dict[str, asyncio.Task[None]] = {}
-        #: By the name and URL of the target.
+        #: The state of the deliveries to each target, by the target's name and URL.
         self._attempts: dict[tuple[str, str], _Attempts] = {}
         self._timers: alerts.Timers | None = None
         #: The IDs of the alerts that this leader's last status has listed. None until it has seen a status.
@@ -92,11 +103,13 @@ class Notifier:
         self._local, self._local_timers = Notifications(), alerts.Timers(-math.inf)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Checks for problems, calls the heartbeat URL when due, and sends queued notifications, in rounds until
+        cancelled.
+        """
         try:
             while True:
                 await self._clock.sleep(ROUND_S)
-                # Each on its own, so that a target that hangs, or a commit that does, delays nothing else.
+                # Each step runs in its own task, so that a target or a commit that hangs delays no other step.
                 if stored_in(self._store.view).targets:
                     self._start("status", self._watch_status)
                     self._start("quorum", self._watch_quorum)
@@ -108,6 +121,8 @@ class Notifier:
             await self._owner.stop()
 
     def _start(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Starts a step in a background task, unless the previous step of that name is still running."""
+
         async def logged() -> None:
             try:
                 await work()
@@ -121,6 +136,7 @@ class Notifier:
         self._start("send", self._send_all)
 
     async def _watch_status(self) -> None:
+        """On the leader, reads the status and stores the alerts and notifications that are due."""
         earlier, self._timers = self._timers, None
         if not self._raft.is_leader or not stored_in(self._store.view).receivers:
             self._listed_ids = None
@@ -140,7 +156,11 @@ class Notifier:
         self._start_sending()
 
     async def _watch_quorum(self) -> None:
-        """Of the managers that reach each other, the one with the lowest id speaks."""
+        """Queues a notification in memory when the swarm has been without a leader for a while, and another when a
+        leader is back.
+
+        Of the managers that reach each other, only the manager with the lowest ID announces the problem.
+        """
         managers = (node.id for node in self._store.view.nodes.managers() if self._is_reachable(node.id))
         is_leaderless = not self._status.has_leader()
         is_announced = any(alert.resolved_at is None for alert in self._local.alerts)
@@ -149,7 +169,8 @@ class Notifier:
             return
         status = await self._status.stale(None, "")
         is_expected = reboots_explain_lost_quorum(self._store.view, self._is_reachable, status.time)
-        # The others may have a quorum, which a forced new cluster would split.
+        # The advice to force a new cluster is left out: the other managers may have a quorum, and the swarm would
+        # split.
         problems = tuple(
             replace(each, last_resort="", commands=())
             for each in status.problems
@@ -175,7 +196,11 @@ class Notifier:
                 await self._record(target, outcome)
 
     async def _send_all(self) -> None:
-        """One child at a time, for its memory. Targets that work come first."""
+        """Sends the queued notifications to every target that is due, beginning with the targets that have failed
+        least.
+
+        The targets take turns, because each delivery starts a child process, which needs memory.
+        """
         targets = stored_in(self._store.view).targets
         known = {(each.name, each.url) for each in targets}
         self._attempts = {key: each for key, each in self._attempts.items() if key in known}
@@ -208,7 +233,9 @@ class Notifier:
         await self._record(target, outcome)
 
     async def _record(self, target: NotifyTarget, outcome: DeliveryOutcome) -> None:
-        """Counts a target's failures. The leader also stores its state, and what has left its queue."""
+        """Records the outcome of a delivery by counting the target's failures in a row. The leader also stores the
+        target's error, and removes the finished notifications from the stored queue.
+        """
         attempts, now = self._attempts_of(target), timestamp(self._clock.now())
         attempts.failures = attempts.failures + 1 if outcome.result is Result.FAILED else 0
         if outcome.error:

@@ -23,12 +23,15 @@ MAX_JSON_TEXT_BYTES = 4000
 _LEVELS: tuple[Literal["error", "warning", "info"], ...] = ("error", "warning", "info")
 _SEE_THE_REST = "Run 'pyswarm status' for the rest."
 
-#: Returns whether a service takes a text.
+#: Returns whether a text is short enough for a service.
 Fits = Callable[[str], bool]
 
 
 class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """The JSON that plain URLs get: docs/reference/notifications.md. Other services get a title and a text."""
+    """One message with any number of notifications, as the JSON that is posted to a plain HTTP URL.
+
+    docs/reference/notifications.md describes the fields. The services of Apprise get only a title and a text.
+    """
 
     swarm_id: str
     sender: str
@@ -39,7 +42,9 @@ class Message(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 def message_of(notifications: Sequence[Notification], swarm_id: str, sender: str) -> Message:
-    """Returns the message for notifications, given the oldest first. ``sender`` is a host name."""
+    """Returns one message for all the notifications, which must be in the order of their age, the oldest first.
+    ``sender`` is the host name of the manager that sends the message.
+    """
     worst, *others = current(notifications)
     more = f" (and {len(others)} more)" if others else ""
     return Message(
@@ -53,7 +58,9 @@ def message_of(notifications: Sequence[Notification], swarm_id: str, sender: str
 
 
 def current(notifications: Sequence[Notification]) -> list[Notification]:
-    """Returns the notifications that no later one about the same problem has replaced, the worst first."""
+    """Returns the notifications without those that a later notification about the same problem has replaced.
+    Errors come first, then warnings, then the rest.
+    """
     latest: dict[str | int, Notification] = {}
     for position, notification in enumerate(notifications):
         is_about_problem = notification.event in ("problem", "resolved")
@@ -62,7 +69,9 @@ def current(notifications: Sequence[Notification]) -> list[Notification]:
 
 
 def fitted_text(notifications: Sequence[Notification], sender: str, fits: Fits) -> str:
-    """Returns the most detailed text that fits."""
+    """Returns the most detailed text about the notifications that ``fits`` accepts. If it accepts none, returns
+    only a pointer to ``pyswarm status``.
+    """
     ordered = current(notifications)
     total, worst_heading = len(ordered), _heading(ordered[0])
     # Each form makes a text that grows with its number. The forms are tried in turn.
@@ -79,8 +88,12 @@ def fitted_text(notifications: Sequence[Notification], sender: str, fits: Fits) 
 
 
 def reduced(message: Message) -> Message:
-    """Returns the message with only counts as its text, for a service that has refused it. It quotes no name, as
-    a filter may have objected to one. Each entry keeps its event, ID, severity and time."""
+    """Returns the message with only the counts of its notifications as title and text, for a service that has
+    refused the full message.
+
+    The text quotes no name, because a content filter may have objected to a name. Each notification keeps its
+    event, ID, severity and time.
+    """
     counts = Counter(_label(notification) for notification in current(message.notifications))
     summary = ", ".join(f"{label}: {count}" for label, count in counts.items())
     entries = tuple(
@@ -93,7 +106,9 @@ def reduced(message: Message) -> Message:
 
 
 def _longest_fitting(form: Callable[[int], str], highest: int, fits: Fits) -> str:
-    """Returns the text of the highest number from 1 to ``highest`` that fits, or an empty one."""
+    """Returns ``form(n)`` for the highest n from 1 to ``highest`` whose text fits, or an empty string if no text
+    fits.
+    """
     # The complete text may be shorter than its predecessor, which has to say that there is more.
     if fits(complete := form(highest)):
         return complete
@@ -124,6 +139,9 @@ def _short_text(heading: str, chars: int, others: int) -> str:
 
 
 def _rank(notification: Notification) -> int:
+    """Returns the sort key of a notification: 0 for an error, 1 for a warning, and 2 for a resolution or a
+    test.
+    """
     return 2 if notification.event in ("resolved", "test") else int(notification.severity is Severity.WARNING)
 
 

@@ -9,8 +9,8 @@ import msgspec
 #: The child process stops by itself after this time, so that it can still say which recipients have the message.
 CHILD_TIMEOUT_S = 20
 _FILTERED = "the mail server has refused the message for its content"
-#: These statuses of HTTP and codes of SMTP object to a message's size or content. Other ones concern the server,
-#: the credentials or a quota, so the same message may succeed later.
+#: The errors with which a server objects to a message's size or content. Other errors concern the server, the
+#: credentials or a quota, so the same message may succeed later.
 _CONTENT_REFUSALS = frozenset(
     {
         *(f"the server answered with HTTP status {status}" for status in (400, 413, 414, 422)),
@@ -18,7 +18,8 @@ _CONTENT_REFUSALS = frozenset(
         _FILTERED,
     }
 )
-#: Errors and logs quote hosts, paths and tokens, so only these parts of them are passed on.
+#: Patterns in an error or a log, each with the reason that is reported for it. The original text is never passed
+#: on, because it may quote hosts, paths and tokens.
 _REASONS = (
     (r"(?:HTTP Error |error=)(\d{3})\b", r"the server answered with HTTP status \1"),
     # Mail servers also use these codes for a wrong recipient, so only the words or the class 5.6 of RFC 3463 tell.
@@ -34,7 +35,11 @@ _REASONS = (
 
 
 class DeliveryOrder(msgspec.Struct, frozen=True):
-    """``check`` sends nothing, ``ping`` is a GET request, and ``send`` delivers the JSON of a ``Message``."""
+    """One job for the child process that delivers notifications.
+
+    ``check`` only validates the URL, ``ping`` makes a GET request to it, and ``send`` delivers ``message``, which
+    is the JSON of a ``Message``.
+    """
 
     action: Literal["check", "ping", "send"]
     url: str
@@ -42,7 +47,7 @@ class DeliveryOrder(msgspec.Struct, frozen=True):
 
 
 class Result(StrEnum):
-    """How an order has ended."""
+    """The ways in which a delivery order can end."""
 
     DONE = "done"
     #: Nothing in the message is for this service, so the service was not asked.
@@ -54,18 +59,26 @@ class Result(StrEnum):
 
 
 class DeliveryOutcome(msgspec.Struct, frozen=True):
-    """The result of an order. ``error`` says why it has failed or was given up, without any part of its URL."""
+    """The result of a delivery order. ``error`` says why the order has failed or was given up, and contains no
+    part of its URL.
+    """
 
     result: Result = Result.DONE
     error: str = ""
 
 
 class OutOfTime(BaseException):
-    """Raised in the child process after ``CHILD_TIMEOUT_S``. It is no ``Exception``, as Apprise catches those."""
+    """Raised in the child process after ``CHILD_TIMEOUT_S``. It is not an ``Exception``, because Apprise would
+    catch that.
+    """
 
 
 def failure_in(text: str) -> DeliveryOutcome:
-    """Returns the failure that an error's message or a library's log describes."""
+    """Returns the failed outcome for the text of an error or of a library's log, with a reason that quotes no host
+    or token.
+
+    The result is ``GIVEN_UP`` if the server has refused the message's size or content, and ``FAILED`` otherwise.
+    """
     for pattern, reason in _REASONS:
         if found := re.search(pattern, text):
             error = found.expand(reason)

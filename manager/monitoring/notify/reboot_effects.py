@@ -28,14 +28,14 @@ from pyswarm.manager.resources.domains.tasks import is_stopped
 
 
 class RebootEffects:
-    """What the reboots of some nodes do to a swarm at one moment."""
+    """Tells which problems of the status are caused by the reboots of some nodes, for one state of the swarm."""
 
     def __init__(self, view: View, rebooted_ids: Set[str]) -> None:
         self._rebooted_ids = rebooted_ids
         self._service_ids = {service.id for service in _disturbed_services(view, rebooted_ids)}
 
     def explain(self, problem: Problem, node_ids: Collection[str]) -> bool:
-        """Whether the reboots cause a problem. ``node_ids`` are the nodes that the problem is about."""
+        """Returns whether the reboots cause a problem. ``node_ids`` are the nodes that the problem is about."""
         _, subject, aspect = [*problem.id.split("/", 2), "", ""][:3]
         if problem.id == INACTIVE_PROBLEM_ID and not node_ids:
             return True
@@ -48,7 +48,9 @@ class RebootEffects:
 
 
 def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool], now: datetime) -> bool:
-    """Whether a silenced reboot has cost the quorum, and no other manager has gone missing unannounced."""
+    """Returns whether a lost quorum is expected: an unreachable manager is in a silenced reboot, and the loss of
+    every other unreachable manager has already been announced.
+    """
     if view.cluster is None:
         return False
     stored = view.cluster.notifications
@@ -61,7 +63,9 @@ def reboots_explain_lost_quorum(view: View, is_reachable: Callable[[str], bool],
 
 
 def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
-    """Returns the services that lack a task of the rebooted nodes, and those that may need a stopped service."""
+    """Returns the services that lack a task because of the rebooted nodes. If such a service has no running task
+    at all, the services that share a stack or a network with it are returned too.
+    """
     disturbed: list[Service] = []
     stopped_groups: set[str] = set()
     for service in view.services.values():
@@ -76,7 +80,9 @@ def _disturbed_services(view: View, rebooted_ids: Set[str]) -> list[Service]:
 
 
 def _lacks_task_of(tasks: Collection[Task], node_ids: Set[str]) -> bool:
-    """Whether one of a service's slots has no running task, and its newest task with a node was on these nodes."""
+    """Returns whether a service with these ``tasks`` has a slot that lacks a running task, and whose last placed
+    task was on one of these nodes.
+    """
     by_slot: dict[int | str, list[Task]] = defaultdict(list)
     for task in tasks:
         by_slot[task.slot_key].append(task)

@@ -22,7 +22,11 @@ _INVALID = "the URL needs a host and a valid port, and other characters than ASC
 
 
 def call_url(order: DeliveryOrder) -> DeliveryOutcome:
-    """Carries out an order. A message that is refused for its content is sent once more, without its texts."""
+    """Carries out a delivery order for a plain HTTP or HTTPS URL: validates the URL, pings it, or posts the
+    message to it.
+
+    A message that is refused for its size or content is posted once more, with only counts in place of its texts.
+    """
     if not _is_valid(order.url):
         return DeliveryOutcome(Result.FAILED, _INVALID)
     if order.action == "check":
@@ -63,7 +67,9 @@ def _request(url: str, body: bytes) -> DeliveryOutcome:
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """A redirected POST loses its body, and would count as delivered."""
+    """Keeps urllib from following redirects. A redirected POST would lose its body, and still count as
+    delivered.
+    """
 
     def redirect_request(self, *_args: object, **_kwargs: object) -> None:
         return None

@@ -1,1 +1,1 @@
-"""What is broken in the swarm, since when, why, and what helps."""
+"""Computes what ``pyswarm status`` shows: what is broken in the swarm, since when, why, and what helps."""

@@ -1,4 +1,4 @@
-"""Gathers the facts for the status, and shares the result among callers."""
+"""Gathers the facts for the swarm's status, computes the status, and caches it for all callers."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -34,11 +34,13 @@ from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 from pyswarm.manager.tasks.scheduler.why import why_task
 from pyswarm.manager.volume_data.recovery.loss_wording import visible_part
 
-#: Between two looks without a caller, which note when problems began.
+#: The time between two rounds in which the leader computes the status unasked, to note when problems began.
 ROUND_S = 10.0
-#: Problems also come and go with time, so a status is not kept for longer although the store is unchanged.
+#: For how long a status is reused while the store is unchanged. It is short, as problems also come and go with
+#: time.
 MAX_AGE_S = 1.0
-#: While the store keeps changing, a status is kept for so many times as long as it took, to bound the load.
+#: A status is always reused for this many times as long as it took to compute, to bound the load while the store
+#: keeps changing.
 _REUSE_FACTOR = 5
 
 
@@ -55,8 +57,11 @@ class _Cached(NamedTuple):
 
 
 class StatusCollector:
-    """``run`` it on every manager. ``is_reachable`` tells whether this manager is connected to another one.
-    ``losses`` has to be run too."""
+    """Computes and caches the swarm's status, from the store and from what it asks the nodes in the background.
+
+    Every manager calls ``run``, and also ``losses.run``. ``is_reachable`` returns whether this manager is
+    connected to the manager with a given node ID.
+    """
 
     def __init__(
         self,
@@ -90,14 +95,17 @@ class StatusCollector:
         self._observer = NodeObserver(store, queries, clock)
         self._tails = LogTails(read_logs)
         self._lock = asyncio.Lock()
-        #: By the stacks to which callers are limited, and why it is stale.
+        #: The cached statuses, by the stacks to which the caller is limited and by the reason why the leader gave
+        #: no status (None for the leader's own status).
         self._cached: dict[tuple[tuple[str, ...], str | None], _Cached] = {}
         self._first_seen: dict[tuple[str, Severity], datetime] = {}
         self._promotions: dict[str, datetime] = {}
         self._leaderless_since: datetime | None = None
 
     async def run(self) -> None:
-        """Observes the swarm until cancelled."""
+        """Asks the nodes and computes the status at regular intervals while this manager leads, until
+        cancelled.
+        """
         try:
             while True:
                 await self._clock.sleep(ROUND_S)
@@ -115,34 +123,46 @@ class StatusCollector:
             await self._tails.stop()
 
     def has_leader(self) -> bool:
-        """Whether a leader can be reached. Followers still name a dead one while they are too few for an
-        election."""
+        """Returns whether this manager leads or can reach the leader, and notes since when there has been no
+        leader.
+
+        Raft's own answer is not enough: followers still name a dead leader while they are too few for an election.
+        """
         leader = self._raft.leader
         has_one = self._raft.is_leader or (leader is not None and self._is_reachable(leader.node_id))
         self._leaderless_since = None if has_one else self._leaderless_since or timestamp(self._clock.now())
         return has_one
 
     def can_elect(self) -> bool:
-        """Whether this manager reaches a majority, which usually has a leader within seconds."""
+        """Returns whether this manager reaches a majority of the managers, which usually elects a leader within
+        seconds.
+        """
         managers = self._store.view.nodes.managers()
         return 2 * sum(self._is_reachable(node.id) for node in managers) > len(managers)
 
     async def current(self, caller: User | None) -> SwarmStatus:
-        """The status as the leader knows it, limited to the caller's stacks."""
+        """Returns the status as the leader knows it, limited to the caller's stacks, with the last log lines of
+        failed tasks.
+        """
         await self.losses.refresh_paths()
         status = await self._shared(caller, None)
         return replace(status, problems=await self._tails.add_to(status.problems))
 
     async def without_logs(self) -> SwarmStatus:
-        """The status of the whole swarm as the leader knows it, for which no task's log is read."""
+        """Returns the status of the whole swarm as the leader knows it, without reading the log of any task."""
         return await self._shared(None, None)
 
     async def stale(self, caller: User | None, cause: str) -> SwarmStatus:
-        """The status from this manager's own state. ``cause`` says why the leader gave none."""
+        """Returns a status computed from this manager's own copy of the store, for when the leader gives no
+        status. ``cause`` says why the leader gave none.
+        """
         is_elected = self.has_leader()
         return await self._shared(caller, NoLeader(cause, self._leaderless_since, is_elected))
 
     async def _shared(self, caller: User | None, no_leader: NoLeader | None) -> SwarmStatus:
+        """Returns the cached status for the caller's stacks, or computes and caches a new status if the cached one
+        is too old.
+        """
         key = (caller.stacks if caller is not None else (), no_leader.cause if no_leader is not None else None)
         async with self._lock:
             index, start_s = self._store.view.index, self._clock.monotonic()
@@ -203,6 +223,9 @@ class StatusCollector:
     async def _explain_placements(
         self, view: View, services: list[ServiceHealth], slices: Slices
     ) -> dict[str, TaskDiagnosis]:
+        """Returns the scheduler's explanation for one unplaced task of each service that has such a task, by the
+        service's ID.
+        """
         waiting = list(islice(filter(None, (each.unplaced for each in services)), MAX_PROBLEMS))
         if not waiting:
             return {}

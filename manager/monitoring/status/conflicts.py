@@ -1,4 +1,4 @@
-"""The problem of a node that more than one host claims to be. Pure."""
+"""Finds the nodes whose identity more than one host claims, as after cloning a disk, for the status. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -10,7 +10,11 @@ from pyswarm.manager.tasks.dispatcher.conflicts import RefusedHost
 
 
 def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) -> Iterator[Problem]:
-    """``refused`` has the hosts that were refused, by the node's id. They run nothing, so it is a warning."""
+    """Yields a warning for each node whose identity another host has claimed.
+
+    ``refused`` has the hosts that were refused, by the node's ID. A refused host runs nothing, so the problem is
+    not an error.
+    """
     for node_id, hosts in refused.items():
         if (node := view.nodes.get(node_id)) is None:
             continue

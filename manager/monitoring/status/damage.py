@@ -1,4 +1,6 @@
-"""The problems of backups that are damaged, missing or evicted, or cannot be verified or copied. Pure."""
+"""Finds the backups that are damaged, missing or evicted, or cannot be verified or copied, for the status.
+Pure.
+"""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -22,7 +24,9 @@ _WORDS = {
 
 
 def damage_problems(view: View) -> Iterator[Problem]:
-    """One for each volume that has such backups, and one for each repository whose verification has failed."""
+    """Yields a warning for each volume with damaged, missing or suspect backups, and for each backup repository
+    whose last verification has failed.
+    """
     listed = records.listed(view)
     for uid, backups in records.by_volume(listed).items():
         if bad := [backup for backup in backups if not backup.is_good]:
@@ -48,8 +52,9 @@ def damage_problems(view: View) -> Iterator[Problem]:
 
 
 def history_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """One for each node that has lately deleted backups for lack of space, and one for each volume whose backups
-    could not be copied to a second host."""
+    """Yields a warning for each node that has lately deleted backups for lack of space, and for each volume whose
+    backups could not be copied to a second host.
+    """
     evictions = [op for op in view.operations.values() if op.spec.kind == EVICTION]
     for node in view.nodes.values() if evictions else ():
         if own := sorted((op for op in evictions if node.id in op.spec.volumes), key=lambda op: op.created_at):
@@ -85,11 +90,14 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
 
 
 def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[Backup]) -> Problem:
+    """Returns the warning for the volume with this ``uid``, whose ``bad`` backups are damaged, missing or
+    suspect.
+    """
     newest = bad[-1]
     name, hostname, remedies, commands = newest.spec.name, newest.spec.hostname, [], []
     volume = next((each for each in view.volumes.values() if each.uid == uid), None)
     node = view.nodes.get(volume.node_id) if volume is not None else None
-    # 'backup rm' would remove their good copies too.
+    # A backup that has a good copy elsewhere is not offered for 'backup rm', which would remove the good copy too.
     intact = {backup.original_id for backup in good}
     if any(backup.original_id in intact for backup in bad):
         remedies.append(

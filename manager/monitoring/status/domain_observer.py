@@ -1,4 +1,6 @@
-"""Asks nodes on which ports the tasks behind domains listen, and keeps the judgement of each service's domains."""
+"""Asks the nodes on which ports the tasks behind domains listen, and keeps track of whether each service's domains
+are available.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
@@ -18,34 +20,45 @@ from pyswarm.proto.queries import CONTAINER_LISTENERS
 #: Returns the recent requests of the service with an id, by step.
 RecentRequests = Callable[[str], Mapping[int, RequestCounts]]
 
-#: How many services are asked about in turn in one round. As many again are asked about because a port was closed.
+#: How many services are checked in one round, taking turns. Up to as many again are checked because a port of
+#: theirs was closed.
 SERVICES_PER_ROUND = 50
-#: One task that listens is enough, so further tasks of a service are asked about only while none does.
+#: The most tasks of one service that are checked in a round. Further tasks are checked only while a domain has no
+#: task that listens.
 _TASKS_PER_ROUND = 5
 _PARALLEL_QUERIES = 8
 _TIMEOUT_S = 2.0
 
 
 class DomainObserver:
-    """Keeps the results of the last round. ``observe`` runs on the leader only."""
+    """Checks in rounds whether the domains of each service are available, and keeps the last result in
+    ``availability``.
+
+    It judges by the ports on which tasks listen and by the proxies' counts of requests. Only the leader calls
+    ``observe``.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker, clock: Clock, requests: RecentRequests) -> None:
         self._store = store
         self._queries = queries
         self._clock = clock
         self._requests = requests
-        #: By the id of the service.
+        #: The last result for each service with domains, by the service's ID.
         self.availability: dict[str, Availability] = {}
         self._asked_at: dict[str, datetime] = {}
-        #: By the id of the task.
+        #: The ports on which each task listened when it was last checked, by the task's ID.
         self._ports: dict[str, TaskPorts] = {}
 
     def forget(self) -> None:
-        """Drops the results, which a manager that does not lead cannot keep current."""
+        """Drops all results. Call it while this manager does not lead, as it then cannot keep the results
+        current.
+        """
         self.availability, self._asked_at, self._ports = {}, {}, {}
 
     async def observe(self) -> None:
-        """Asks the nodes, and judges all services with domains again."""
+        """Asks the nodes on which ports some of the tasks listen, and then updates ``availability`` for all
+        services with domains.
+        """
         due = iter(self._due_services())
         async with asyncio.TaskGroup() as group:
             for _ in range(_PARALLEL_QUERIES):
@@ -86,7 +99,11 @@ class DomainObserver:
                     break
 
     def _order_of_asking(self, task: Task) -> tuple[bool, datetime]:
-        """A task that has listened comes first, as the judgement relies on it. The others take turns."""
+        """Returns the sort key that decides which of a service's tasks are checked first.
+
+        A task that last listened on its HTTP port comes first, because the service's availability relies on that
+        task. Otherwise the task that was checked longest ago comes first.
+        """
         known = self._ports.get(task.id)
         if known is None:
             return True, EPOCH

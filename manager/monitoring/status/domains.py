@@ -1,4 +1,4 @@
-"""The problems of domains: a certificate that is missing, and requests that fail. Pure."""
+"""Finds the domains that lack a certificate or whose requests fail, for the status. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
@@ -20,8 +20,11 @@ from pyswarm.manager.resources.domains.why import why_certificate
 
 
 def request_problems(view: View, availability: Mapping[str, Availability]) -> Iterator[Problem]:
-    """Yields the problems for which visitors get no answer, or an error. ``availability`` is by the id of the
-    service. A service has one problem at most, however many domains it has."""
+    """Yields the problems that leave the visitors of domains without an answer, or with an error.
+
+    ``availability`` is by the ID of the service. A service has at most one such problem, however many domains it
+    has.
+    """
     services = [
         service for service in view.services.values() if service.endpoint.domains and not is_stopped(view, service)
     ]
@@ -63,7 +66,7 @@ def _of_service(view: View, service: Service, availability: Availability) -> Pro
 
 
 def _remedy(service: Service, finding: ObservedFault) -> tuple[str, tuple[str, ...]]:
-    """Returns what to do, and the commands for it."""
+    """Returns the remedy for a fault of a service's domain, and the commands that go with it."""
     logs = command_line("pyswarm service logs", option("--tail", "50"), service.spec.name)
     if finding.fault is Fault.NOT_LISTENING:
         restart = command_line("pyswarm service update", option("--force"), service.spec.name)
@@ -108,7 +111,7 @@ def _problem(
 
 
 def certificate_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """Yields one problem for each name whose certificate is missing or was not renewed."""
+    """Yields one problem for each domain name whose certificate is missing or was not renewed."""
     if view.cluster is None:
         return
     users: dict[str, set[str]] = {}

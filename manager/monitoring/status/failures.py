@@ -8,7 +8,7 @@ from pyswarm.common.types import Service, Task, TaskState
 from pyswarm.common.values.sizes import human_bytes
 from pyswarm.manager.monitoring.status.wording import sentence
 
-# Agents of all releases report these in a task's error.
+# Agents of all releases put these texts into a task's error.
 _NO_IMAGE = "No such image"
 _OUT_OF_MEMORY = "the container was out of memory"
 _UNHEALTHY = "unhealthy container"
@@ -18,7 +18,10 @@ _MIB = 1 << 20
 
 
 class Explanation(NamedTuple):
-    """The parts of a problem that depend on its cause. ``what`` follows the service's name in the title."""
+    """The texts and commands of a service's problem that depend on its cause.
+
+    ``what`` follows the service's name in the problem's title, as in "has crashed".
+    """
 
     what: str
     cause: str
@@ -30,7 +33,9 @@ class Explanation(NamedTuple):
 
 
 def explain_failure(service: Service, task: Task, host: str, *, is_repeated: bool) -> Explanation:
-    """Explains the end of ``task``, which ran on ``host``."""
+    """Returns the cause of a task's failure and a remedy, judged from the task's state and error. ``host`` is the
+    name of the task's node, and ``is_repeated`` says that earlier tasks have failed too.
+    """
     name, status = service.spec.name, task.status
     error = (status.err or status.message).removeprefix("task: ")
     logs = command_line("pyswarm service logs --tail 50", name)

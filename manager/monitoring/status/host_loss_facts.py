@@ -1,4 +1,6 @@
-"""Finds out what the plan for the loss of a host needs beside the store: DNS records, paths and volumes."""
+"""Gathers the facts that the plan for the loss of a host needs and the store does not have: DNS records, and the
+paths and volumes on each node.
+"""
 
 import asyncio
 import socket
@@ -21,18 +23,20 @@ from pyswarm.manager.volume_data.operations.steps import unfinished
 from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, bind_sources, devices
 from pyswarm.proto.queries import INSPECT_BINDS, LIST_VOLUMES
 
-#: Returns the addresses of a name; none if it has no record.
+#: Returns the addresses of a DNS name, or an empty set if the name has no record.
 Resolve = Callable[[str], Awaitable[frozenset[str]]]
 
-#: For the nodes, and again for all names. What has no answer by then keeps its last one.
+#: The timeout for a query to the nodes, and for all DNS lookups together. A node or name without an answer keeps
+#: its last answer.
 _TIMEOUT_S = 2.0
-#: Users ask for the status when a host has just died, and must not wait for that host.
+#: The timeout while a user waits. Users ask for the status when a host has just died, and must not wait for that
+#: host.
 _BRIEF_TIMEOUT_S = 0.3
 _MAX_PATHS = 1000
 
 
 async def ipv4_addresses(name: str) -> frozenset[str]:
-    """Asks the host's resolver."""
+    """Returns the IPv4 addresses of a DNS name from the host's resolver, or an empty set if the lookup fails."""
     try:
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_STREAM)
@@ -42,7 +46,10 @@ async def ipv4_addresses(name: str) -> frozenset[str]:
 
 
 class FactFinder:
-    """Keeps the last answers. ``refresh`` runs on the leader only, and may raise NotLeader."""
+    """Asks the nodes and DNS for the facts that the plan for the loss of a host needs, and keeps the last answers.
+
+    Only the leader may ask. On another manager, the methods that ask the nodes may raise NotLeader.
+    """
 
     def __init__(
         self,
@@ -60,13 +67,13 @@ class FactFinder:
         self._missing_paths: dict[str, frozenset[str]] = {}
         self._stray_ids: dict[str, set[str]] = {}
         self._path_infos: dict[str, PathInfo] = {}
-        #: By name, the one that was asked for longest ago first.
+        #: The addresses of each domain. The domain that was looked up longest ago comes first.
         self._addresses: dict[str, frozenset[str]] = {}
 
     def facts(self) -> HostLossFacts:
-        """The last answers, applied to the present nodes."""
+        """Returns the facts from the last answers and the present nodes, without asking anybody."""
         view = self._store.view
-        # A host that has joined again has the address of its old node.
+        # A host that has joined again has the address of its old node, so the newest node wins.
         nodes = sorted(view.nodes.values(), key=lambda node: node.created_at)
         owners = {addr: n.id for n in nodes for addr in known_addrs(n)}
         hosts = {name: {owners.get(addr, "") for addr in found} for name, found in self._addresses.items()}
@@ -82,17 +89,21 @@ class FactFinder:
         )
 
     async def refresh(self) -> None:
-        """Asks again."""
+        """Asks the nodes again about their paths and volumes, and looks up the services' domains again."""
         await asyncio.gather(self._ask_paths(), self.ask_volumes())
         if self._resolve is not None:
             await self._ask_names(self._resolve)
 
     async def ask_volumes(self) -> None:
-        """Asks again what the nodes have under the names of the swarm's volumes, and at its paths."""
+        """Asks the nodes again which volumes they have under the names of the swarm's volumes, and what they have
+        at the host paths that the swarm has recorded.
+        """
         await asyncio.gather(self._ask_strays(), self.ask_recorded_paths())
 
     def lacks_path_reports(self) -> bool:
-        """Returns whether a node that should know has said nothing about a recorded path."""
+        """Returns whether any node that is up, and new enough to answer, has not yet reported on one of the
+        recorded host paths.
+        """
         view = self._store.view
         paths = _recorded_paths(view)
         for node in view.nodes.values():
@@ -102,20 +113,27 @@ class FactFinder:
         return False
 
     async def ask_recorded_paths(self) -> None:
-        """Asks again what the nodes have at the swarm's paths. An earlier answer of a node that gives none now is
-        dropped, so that no plan counts on that node."""
+        """Asks the nodes again what they have at the host paths that the swarm has recorded.
+
+        If a node does not answer, its earlier answer is dropped, so that no plan counts on that node.
+        """
         view = self._store.view
         node_ids = {node.id for node in view.nodes.values()}
         self._path_infos = await ask_about_paths(self._queries, view, _recorded_paths(view), node_ids)
 
     async def ask_recorded_paths_briefly(self) -> None:
-        """Takes in the answers that come at once, and keeps the last ones of the other nodes."""
+        """Asks the nodes about the recorded host paths with a very short timeout. A node that does not answer in
+        time keeps its last answer.
+        """
         view = self._store.view
         node_ids = {node.id for node in view.nodes.values()}
         reports = await ask_about_paths(self._queries, view, _recorded_paths(view), node_ids, _BRIEF_TIMEOUT_S)
         self._path_infos = self._path_infos | reports
 
     async def _ask_strays(self) -> None:
+        """Asks the nodes for their stray volumes: volumes that have the name of one of the swarm's volumes, but
+        that the store does not account for.
+        """
         view = self._store.view
         if not view.volumes:
             self._stray_ids = {}
@@ -124,7 +142,7 @@ class FactFinder:
         requests = {node.id: VolumeQuery() for node in view.nodes.values() if not node.status.is_away}
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         view = self._store.view
-        # An answer may be from any moment in between.
+        # An answer may be from any moment of the query, so a volume is known if the store had it before or after.
         known, names = before | _accounted_for(view), {volume.spec.name for volume in view.volumes.values()}
         standby_ids = {volume_id(v.replication.any_standby_id, v.spec.name) for v in view.volumes.values()}
         self._stray_ids = {key: ids for key, ids in self._stray_ids.items() if key in requests}
@@ -136,6 +154,7 @@ class FactFinder:
             }
 
     async def _ask_paths(self) -> None:
+        """Asks the nodes which of the services' bind mount sources and devices they lack."""
         view = self._store.view
         services = (service for service in view.services.values() if not service.spec.mode.is_global)
         needed = (path for service in services for path in (*bind_sources(service), *devices(service)))
@@ -151,14 +170,19 @@ class FactFinder:
         self._missing_paths = missing
 
     async def _ask_names(self, resolve: Resolve) -> None:
-        """One name at a time, as each takes one of the few threads that all lookups of the manager share."""
+        """Looks up the addresses of the services' domains, for as many domains as the timeout allows.
+
+        The lookups run one at a time, because each takes one of the few threads that all lookups of the manager
+        share.
+        """
         names = {domain.name for each in self._store.view.services.values() for domain in each.endpoint.domains}
         known = {name: found for name, found in self._addresses.items() if name in names}
         self._addresses = dict.fromkeys(sorted(names - known.keys()), frozenset[str]()) | known
         with suppress(TimeoutError):
             async with asyncio.timeout(_TIMEOUT_S):
                 for name in list(self._addresses):
-                    # Moved to the end first, so that a name without an answer does not hold up the others again.
+                    # The name moves to the end before its lookup, so that a lookup that hangs does not hold up the
+                    # other names again.
                     self._addresses[name] = self._addresses.pop(name, frozenset())
                     found = await resolve(name)
                     self._addresses[name] = found
@@ -169,7 +193,9 @@ def _recorded_paths(view: View) -> list[str]:
 
 
 def _accounted_for(view: View) -> set[str]:
-    """The ids of the volumes that the store says enough about."""
+    """Returns the IDs of the volumes that the store accounts for: recorded volumes whose restore has not failed,
+    outdated copies, and the volumes of unfinished operations.
+    """
     stored = (volume.id for volume in view.volumes.values() if volume.restore is not RestoreState.FAILED)
     outdated = (volume_id(copy.node_id, volume.spec.name) for volume, copy in outdated_copies(view))
     return {*stored, *outdated, *(each for op in unfinished(view) for each in op.spec.volumes)}

@@ -1,4 +1,6 @@
-"""The metrics of the plans for the loss of each host."""
+"""Exports as Prometheus metrics whether the swarm would survive the loss of each host, and how much data it would
+lose.
+"""
 
 from collections.abc import Sequence
 
@@ -12,18 +14,23 @@ from pyswarm.manager.volume_data.recovery.loss_wording import oldest_copy
 
 
 class HostLossMetrics(Collector):
-    """Only the leader reports them. A scrape reads the last plans, and makes none."""
+    """A Prometheus collector for what the loss of each host would cost.
+
+    Only the leader reports the metrics. A scrape reads the last plans, and makes no new plans.
+    """
 
     def __init__(self, losses: HostLosses) -> None:
         self._losses = losses
 
     def collect(self) -> Sequence[Metric]:
-        """Called by Prometheus."""
+        """Returns the metrics of the last plans for a scrape."""
         return host_loss_metrics(self._losses.latest)
 
 
 def host_loss_metrics(plans: Sequence[HostLossPlan]) -> Sequence[Metric]:
-    """For the nodes that are up."""
+    """Returns two gauges with a value for each node that is up: whether the swarm would survive the node's loss,
+    and how many seconds of writes would be lost. Returns nothing if there are no plans.
+    """
     labels = ("node", "node_id")
     survivable = GaugeMetricFamily(
         "pyswarm_node_loss_survivable",

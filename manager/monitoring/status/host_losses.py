@@ -18,13 +18,14 @@ from pyswarm.manager.monitoring.status.host_loss_facts import FactFinder
 from pyswarm.manager.volume_data.recovery.host_loss import HostLossFacts, LossPlanner
 
 _TICK_S = 10.0
-#: Between two rounds, unless a node goes down or comes back.
+#: The time between two rounds of planning. A node that goes down or comes back starts a round sooner.
 ROUND_S = 60.0
-#: The copies of volumes age, so plans are not kept for longer although the store is unchanged.
+#: For how long plans are reused while the store is unchanged. It is short, as the copies of volumes grow older.
 _MAX_AGE_S = 1.0
-#: While the store keeps changing, plans are kept for so many times as long as they took, to bound the load.
+#: Plans are always reused for this many times as long as they took to make, to bound the load while the store
+#: keeps changing.
 _REUSE_FACTOR = 10
-#: With more tasks, callers get the plans of the last round instead of waiting for new ones.
+#: In a swarm with more tasks than this, callers get the plans of the last round instead of waiting for new plans.
 MAX_TASKS_ON_REQUEST = 1000
 
 
@@ -36,7 +37,10 @@ class _Round(NamedTuple):
 
 
 class HostLosses:
-    """``run`` it on every manager. Only the leader plans."""
+    """Makes and caches the plans that say what would happen if each host were lost.
+
+    Every manager calls ``run``, but only the leader plans.
+    """
 
     def __init__(self, store: Store, raft: RaftLeadership, clock: Clock, finder: FactFinder) -> None:
         self._store = store
@@ -48,7 +52,9 @@ class HostLosses:
         self._paths_due_s = 0.0
 
     async def run(self) -> None:
-        """Plans until cancelled."""
+        """Refreshes the facts and the plans for all hosts at regular intervals while this manager leads, until
+        cancelled.
+        """
         due_s = 0.0
         while True:
             await self._clock.sleep(_TICK_S)
@@ -64,12 +70,15 @@ class HostLosses:
                     await self._finder.ask_recorded_paths()
 
     def facts(self) -> HostLossFacts:
-        """What was last found out beside the store."""
+        """Returns the facts that were last gathered from the nodes and DNS, without asking again."""
         return self._finder.facts()
 
     async def refresh_paths(self) -> None:
-        """Asks the nodes of a small swarm about its paths, for a user who is about to see what follows from them.
-        May raise NotLeader."""
+        """Asks the nodes briefly about the recorded host paths, so that a user who waits for the status sees
+        current facts.
+
+        Does nothing in a large swarm, or if it has asked within the last second. May raise NotLeader.
+        """
         if self._is_small() and self._clock.monotonic() >= self._paths_due_s:
             self._paths_due_s = self._clock.monotonic() + _MAX_AGE_S
             await self._finder.ask_recorded_paths_briefly()
@@ -78,24 +87,28 @@ class HostLosses:
         return len(self._store.view.tasks) <= MAX_TASKS_ON_REQUEST
 
     async def recovery_facts(self) -> HostLossFacts:
-        """The facts, after asking the nodes for their volumes again. May raise NotLeader."""
+        """Asks the nodes about their volumes and recorded paths again, and returns the facts. May raise
+        NotLeader.
+        """
         await self._finder.ask_volumes()
         return self.facts()
 
     @property
     def latest(self) -> Sequence[HostLossPlan]:
-        """The plans that were made last; none unless this manager leads."""
+        """The plans that were made last. Empty unless this manager leads."""
         last = self._last
         return last.plans if last is not None and self._raft.is_leader else ()
 
     async def recent(self) -> Sequence[HostLossPlan]:
-        """The plans for all nodes: new ones in a small swarm, and else those of the last round."""
+        """Returns the plans for all nodes. In a small swarm they are made again unless they are fresh, and in a
+        large swarm they are those of the last round.
+        """
         if self._is_small():
             await self._plan_all()
         return self.latest
 
     async def current(self, node_id: str, *, is_consistent: bool = False) -> HostLossPlan:
-        """The plan for one node, after asking the nodes and DNS again. May raise NotLeader."""
+        """Asks the nodes and DNS again, and returns a new plan for the loss of one node. May raise NotLeader."""
         await self._finder.refresh()
         (plan,) = await plan_losses(
             self._store.view, [node_id], self.facts(), self._clock, is_consistent=is_consistent
@@ -103,6 +116,9 @@ class HostLosses:
         return plan
 
     def _has_other_nodes(self) -> bool:
+        """Returns whether a node has joined, been removed, gone down or come back since the last plans were
+        made.
+        """
         nodes = self._store.view.nodes.values()
         return {(n.id, n.status.is_away) for n in nodes} != {(plan.node_id, plan.is_down) for plan in self.latest}
 
@@ -122,7 +138,9 @@ class HostLosses:
 async def plan_losses(
     view: View, node_ids: Sequence[str], facts: HostLossFacts, clock: Clock, *, is_consistent: bool = False
 ) -> list[HostLossPlan]:
-    """Plans for each node, and lets the leader's other work go on meanwhile."""
+    """Returns the plan for the loss of each of these nodes. It pauses often, so that the leader's other work goes
+    on.
+    """
     slices = Slices(clock)
     planner = LossPlanner(await _copy_of(view, slices), timestamp(clock.now()), facts, is_consistent=is_consistent)
     plans = []
@@ -133,7 +151,9 @@ async def plan_losses(
 
 
 async def _copy_of(view: View, slices: Slices) -> View:
-    """What the planner reads, in a view that does not change while it pauses."""
+    """Returns a copy of the tables that the planner reads, without old tasks. Unlike the live view, the copy does
+    not change while planning pauses.
+    """
     copy = LiveView()
     tables: tuple[Table[Any], ...] = (
         *(view.clusters, view.nodes, view.networks, view.secrets, view.configs),

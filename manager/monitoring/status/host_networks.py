@@ -1,7 +1,7 @@
-"""The faults of a host's own network for which no firewall is to blame. Pure.
+"""Finds the faults of a host's own network for which no firewall is to blame, for the status. Pure.
 
-They are a full connection tracking table, an address that two machines have, and a route that covers a network or
-the tunnel.
+The faults are a full connection tracking table, an address that two machines have, a route that covers an overlay
+network or diverts the tunnel between hosts, and published ports that fail over IPv6.
 """
 
 from collections.abc import Iterator, Mapping
@@ -22,7 +22,9 @@ _MAX_DEVICE_CHARS = 15
 
 
 def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Iterator[tuple[set[str], Problem]]:
-    """Each problem with the ids of the nodes whose failing probes it explains. ``reports`` are by node id."""
+    """Yields the problems of the hosts' own networks, each with the IDs of the nodes whose failing probes the
+    problem explains. ``reports`` are by node ID.
+    """
     ready = [
         (node, report)
         for node_id, report in reports.items()
@@ -97,7 +99,11 @@ def _diversion_problem(node: Node, device: str) -> Problem:
 
 
 def _is_conflict(holder: Node, owner: Node) -> bool:
-    """Hosts behind NAT may have any address, and a host that has joined again has that of its old node."""
+    """Returns whether it is a fault that the host ``holder`` has the address of the node ``owner``.
+
+    It is no fault for hosts with a public address behind NAT, which may have any local address, or for a host that
+    has joined again and has the address of its old node.
+    """
     if public_addr(holder.description) or public_addr(owner.description):
         return False
     is_successor = holder.effective_data_path_addr == owner.effective_data_path_addr

@@ -11,7 +11,9 @@ _MAX_CAUSE_CHARS = 400
 
 
 def ipv6_port_problem(node: Node, faults: Iterable[str]) -> Problem:
-    """Returns the problem for the faults that the node has reported."""
+    """Returns the warning that a node's published ports do not answer over IPv6. ``faults`` are the reasons that
+    the node has reported.
+    """
     name = node.display_name
     return Problem(
         id=f"network/{node.id}/ipv6",

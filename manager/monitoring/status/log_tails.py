@@ -1,4 +1,4 @@
-"""Fetches the last lines of failed tasks, once for each task."""
+"""Fetches the last log lines of failed tasks for the status, once for each task."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -17,27 +17,32 @@ from pyswarm.proto.v1 import logs_pb2 as pb
 ReadLogs = Callable[[pb.ReadLogsRequest], AsyncGenerator[pb.ReadLogsMessage, None]]
 
 TAIL_LINES = 5
-#: Only the first problems get a log.
+#: How many problems of a status get log lines, beginning with the first.
 MAX_TAILS = 5
-#: A slow node must not hold up the status. Its lines are in a later one.
+#: How long a status waits for log lines. A slow node must not hold up the status, so its lines appear in a later
+#: status.
 _WAIT_S = 0.3
 _TIMEOUT_S = 10.0
 _MAX_KEPT = 100
 
 
 class LogTails:
-    """Runs on the leader only."""
+    """Fetches and caches the last log lines of failed tasks, to show them with their problems. Only the leader
+    uses it.
+    """
 
     def __init__(self, read: ReadLogs) -> None:
         self._read = read
         self._owner = TaskGroupOwner("status.logs")
-        #: By task id, the oldest first.
+        #: The fetches of log lines, by the ID of the failed task, the oldest first.
         self._tails: dict[str, asyncio.Task[tuple[str, ...]]] = {}
 
     async def add_to(self, problems: Sequence[Problem]) -> tuple[Problem, ...]:
-        """The problems, with the logs that are there in time."""
+        """Returns the problems with the last log lines of their failed tasks added. Lines that do not arrive
+        within a short wait are left out, and a later call gets them.
+        """
         wanted = [each.task_id for each in problems if each.task_id][:MAX_TAILS]
-        # In an empty context, as all callers share the result and none is charged for it.
+        # The fetches run in an empty context, as all callers share the result and no caller is charged for it.
         started = {
             task_id: Context().run(self._owner.spawn, self._fetch(task_id), "fetch")
             for task_id in wanted
@@ -49,7 +54,7 @@ class LogTails:
         return tuple(replace(each, log=self._lines(each.task_id)) for each in problems)
 
     async def stop(self) -> None:
-        """Ends all fetching."""
+        """Cancels the fetches that are still running."""
         await self._owner.stop()
 
     def _lines(self, task_id: str) -> tuple[str, ...]:
@@ -59,7 +64,7 @@ class LogTails:
     async def _fetch(self, task_id: str) -> tuple[str, ...]:
         options = pb.LogOptions(stdout=True, stderr=True, tail=TAIL_LINES)
         lines: list[str] = []
-        # A problem is of use without its log.
+        # An error is ignored, because a problem is useful without its log.
         with suppress(PyswarmError, TimeoutError):
             messages = self._read(pb.ReadLogsRequest(task_id=task_id, options=options))
             async with asyncio.timeout(_TIMEOUT_S), aclosing(messages):

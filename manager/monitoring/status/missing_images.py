@@ -1,4 +1,4 @@
-"""The problem of a service whose image no host has any more, as after a prune. Pure."""
+"""Finds the services whose image no host has any more, as after ``docker image prune``, for the status. Pure."""
 
 from collections.abc import Collection
 
@@ -10,10 +10,14 @@ from pyswarm.manager.tasks.images.holders import holders
 
 
 def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
-    """By service id, the problems of those whose image has one of these ``keys`` and may still be needed."""
+    """Returns a problem for each service whose image no node has, by the service's ID.
+
+    ``keys`` are the keys of the images that were found missing. A job that has completed and has no schedule is
+    left out.
+    """
     if not keys:
         return {}
-    # A node may have reported one since.
+    # A node may have reported one of these images since they were found missing.
     missing = set(keys) - holders(view.nodes.values()).keys()
     return {
         service.id: _problem(service)
@@ -23,7 +27,9 @@ def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
 
 
 def _is_done(view: View, service: Service) -> bool:
-    """Whether it is a job that only a deployment runs again."""
+    """Returns whether the service is a job without a schedule whose tasks have all completed, so that only a new
+    deployment runs it again.
+    """
     if not service.spec.mode.is_job or service.schedule is not None:
         return False
     return all(

@@ -1,4 +1,4 @@
-"""The problem of a volume whose data is no longer on its host. Pure."""
+"""Finds the volumes whose data is no longer on their host, for the status. Pure."""
 
 from collections.abc import Iterator
 
@@ -16,7 +16,11 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 
 
 def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
-    """Each such volume with its problem. Those of a node that is gone are part of the node's."""
+    """Yields each volume that is missing on its host, or has a newer copy on another host, together with its
+    problem.
+
+    The volumes of a node that is down or removed are left out, as they are part of that node's problem.
+    """
     for volume in view.volumes.values():
         if (volume.is_missing or _newer_node(view, volume) is not None) and not is_gone(view, volume.node_id):
             problem = _problem(view, volume)
@@ -24,6 +28,7 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
 
 
 def _of_path(view: View, volume: Volume, problem: Problem) -> Problem:
+    """Returns the problem of a missing volume reworded for a host path."""
     path, hostname = volume.spec.name, hostname_of(view, volume)
     if volume.mount_point in ("", "/"):
         cause, first = "It was deleted or renamed, or another file system hides it.", "Put it back"

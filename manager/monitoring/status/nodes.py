@@ -1,4 +1,4 @@
-"""The problems of nodes and of the managers' quorum. Pure."""
+"""Describes the problems of nodes and of the managers' quorum, for the status. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -29,7 +29,12 @@ INACTIVE_PROBLEM_ID = "swarm/inactive"
 
 
 class NoLeader(NamedTuple):
-    """Why a manager answers from its own state. ``is_elected``: there is a leader, which gave no status."""
+    """Says why a manager computes the status from its own copy of the store instead of getting the leader's
+    status.
+
+    ``since`` is when the manager lost its leader. ``is_elected`` is true if there is a leader, but that leader
+    gave no status.
+    """
 
     cause: str
     since: datetime | None
@@ -39,7 +44,9 @@ class NoLeader(NamedTuple):
 def leader_problem(
     missing: NoLeader, unreachable: Sequence[Node], all_managers: Sequence[Node], *, autolock: bool
 ) -> Problem:
-    """The problem of a manager that has no working leader."""
+    """Returns the problem that a manager reports when it gets no status from a leader: there is no leader, the
+    quorum is lost, this manager is cut off, or the leader does not answer.
+    """
     managers = len(all_managers)
     severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(missing.cause)
     remedy = (
@@ -59,7 +66,8 @@ def leader_problem(
         remedy = f"Bring back {some}: start the host and pyswarmd, or repair its network."
         condition = "that is impossible"
         if 2 * len(unreachable) > managers:
-            # They may have a quorum among themselves. Nothing here tells that from their being down.
+            # The unreachable managers may have a quorum among themselves. This manager cannot tell that from their
+            # being down.
             own = sorted(node.display_name for node in all_managers if node not in unreachable)
             title = f"Manager{'s' * (len(own) > 1)} {abridged(own, MAX_NAMED)} cannot reach the other managers"
             consequence = " Tasks keep running. If the others are down, nothing can be changed or restarted."
@@ -84,7 +92,7 @@ def leader_problem(
 
 
 def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
-    """The problem of drained or paused nodes for which services wait."""
+    """Returns one error for all the drained or paused nodes for which services are waiting."""
     ordered = sorted(inactive, key=lambda node: node.display_name)
     names, is_one = abridged([node.display_name for node in ordered], MAX_NAMED), len(ordered) == 1
     state = " or ".join(sorted({why_closed(node) for node in ordered}))
@@ -104,7 +112,11 @@ def inactive_problem(view: View, inactive: Iterable[Node]) -> Problem:
 
 
 def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPlan | None) -> Problem | None:
-    """Why a node runs no tasks. ``stranded`` are its volumes with the data of slots."""
+    """Returns the problem of a node that is down or whose Docker does not work.
+
+    Returns None if the node works, or if it is a drained worker whose data no task needs. ``stranded`` are the
+    volumes with data that are out of reach on the node.
+    """
     name, status = node.display_name, node.status
     if node.description.engine_error and not status.is_away:
         remedy = f"Start Docker on {name} with 'systemctl start docker', or see 'journalctl -u docker' there."
@@ -147,7 +159,9 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
 def _if_gone(
     view: View, ref: str, stranded: Sequence[Volume], plan: HostLossPlan | None, *, is_manager: bool
 ) -> Advice:
-    """What replaces a lost node. Removing it is advised only if no copy could take the place of its data."""
+    """Returns the advice for a node that is gone for good: to fail over if copies can replace its data, and
+    otherwise to remove the node.
+    """
     if plan is None and any(newest_copy(view, each) for each in stranded):
         return Advice("see what can continue without it", (command_line("pyswarm node failover --dry-run", ref),))
     advice = advice_for(view, plan) if plan is not None else None
@@ -168,8 +182,10 @@ def _if_gone(
 
 
 def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) -> Iterator[Problem]:
-    """What is wrong with a node that is not down. ``is_unreachable``: it is a manager that the leader does not
-    reach."""
+    """Yields the warnings for a node that is not down, such as overdue heartbeats or a nearly full disk.
+
+    ``is_unreachable`` says that the node is a manager which the leader does not reach.
+    """
     about, name = node.description, node.display_name
     if node.status.is_suspect:
         cause = "The managers get no heartbeats from it. It keeps its tasks for now, as its host may only be slow."
@@ -206,7 +222,9 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
 
 
 def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Problem]:
-    """The nodes whose clocks differ from most. ``offsets_s`` has by how much each is ahead of the leader's."""
+    """Yields a warning for each node whose clock differs too much from most nodes' clocks. ``offsets_s`` says by
+    how much each node's clock is ahead of the leader's, by node ID.
+    """
     usual_s = usual_offset_s(offsets_s.values())
     for node_id, offset_s in offsets_s.items():
         if abs(ahead_s := offset_s - usual_s) > MAX_SKEW_S and (node := view.nodes.get(node_id)) is not None:
@@ -227,6 +245,7 @@ def _rounded(seconds: float) -> str:
 
 
 def _lack_of_space(node: Node, usage: NodeUsage | None) -> str:
+    """Returns a sentence on how the node's disk is short of space or inodes, or an empty string if it is not."""
     if usage is not None:
         size_bytes, free_bytes = usage.disk_size_bytes, usage.disk_size_bytes - usage.disk_used_bytes
         if is_nearly_full(free_bytes, size_bytes):

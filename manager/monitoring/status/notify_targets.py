@@ -1,4 +1,4 @@
-"""The problems of targets that notifications do not reach. Pure."""
+"""Finds the notification targets that messages do not reach, for the status. Pure."""
 
 from collections.abc import Iterator
 
@@ -10,7 +10,9 @@ from pyswarm.manager.monitoring.status.wording import sentence
 
 
 def delivery_problems(view: View) -> Iterator[Problem]:
-    """Yields a warning for each target whose deliveries keep failing, or for which a message was given up."""
+    """Yields a warning for each notification target whose deliveries keep failing, or for which a message was
+    given up.
+    """
     for target in view.cluster.notifications.targets if view.cluster is not None else ():
         if not target.error:
             continue

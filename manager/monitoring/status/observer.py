@@ -1,5 +1,8 @@
-"""Asks nodes for what the store does not have: which of their probes fail and why, what their firewalls block,
-how full volumes are, which data they have kept after a failover, and which containers still use outdated data."""
+"""Asks the nodes for the facts that the status needs and the store does not have.
+
+These are which probes between nodes fail and why, what the nodes' firewalls block, how full volumes are, which
+data the nodes have kept after a failover, and which containers still use outdated data.
+"""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
@@ -23,13 +26,14 @@ from pyswarm.manager.resources.volume_records.outdated import original_name, out
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import FOREIGN_USE, LIST_VOLUMES, NETWORK_PATHS
 
-#: How many nodes are asked in turn in one round. Each has probed all others, so few are enough to find a host that
-#: is cut off. As many again are asked because of the last round's failures.
+#: How many nodes are asked in one round, taking turns. Each node probes all other nodes, so a few are enough to
+#: find a host that is cut off. Up to as many again are asked because of the last round's failures.
 SAMPLE_NODES = 20
-#: Hosts probe every 30 s, so for a while their results are from before a node became ready, or was mended.
+#: For how long failed probes are ignored after a node became ready, or its network was repaired. Hosts probe every
+#: 30 s, so their results may be from before that.
 _SETTLE_TIME = timedelta(seconds=45)
-#: A node sets outdated volumes aside soon after it is back, so it is asked in each round for this long, and from
-#: then on at this interval.
+#: For this long after a node is back, it is asked for unsent volumes in each round, because it sets outdated
+#: volumes aside soon after its return. From then on it is asked at this interval.
 _UNSENT_TIME = timedelta(minutes=2)
 _TIMEOUT_S = 3.0
 _MAX_ERROR_CHARS = 200
@@ -37,7 +41,10 @@ _MAC_CHARS = 17
 
 
 class NodeObserver:
-    """Keeps the results of the last round. ``observe`` runs on the leader only, and may raise NotLeader."""
+    """Asks the nodes in rounds about their network faults and volumes, and keeps the last results for the status.
+
+    Only the leader calls ``observe``, which may raise NotLeader.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker, clock: Clock) -> None:
         self._store = store
@@ -45,26 +52,31 @@ class NodeObserver:
         self._clock = clock
         self._next = 0
         self.failed_paths: list[FailedPath] = []
-        #: By the ids of nodes.
+        #: What each node's firewall blocks, and the faults of each node's own network, by node ID.
         self.firewall_faults: dict[str, str] = {}
         self.host_networks: dict[str, paths.HostNetwork] = {}
         #: When a fault in ``host_networks`` last explained a node's failing probes.
         self._explained_at: dict[str, datetime] = {}
         self.usages: dict[str, VolumeUsage] = {}
-        #: The names of unsent volumes, and when each node last listed its volumes, by the ids of nodes.
+        #: The names of each node's unsent volumes (data that it has set aside after a failover), and when it was
+        #: last asked for them, by node ID.
         self.unsent: dict[str, list[str]] = {}
         self._listed_at: dict[str, datetime] = {}
         #: Who uses each outdated copy, by the id of its node and by its name.
         self.outdated_uses: Mapping[str, Mapping[str, ForeignUse]] = {}
 
     def forget(self) -> None:
-        """Drops the results, which a manager that does not lead cannot keep current."""
+        """Drops all results. Call it while this manager does not lead, as it then cannot keep the results
+        current.
+        """
         self.failed_paths, self.firewall_faults, self.usages = [], {}, {}
         self.host_networks, self._explained_at = {}, {}
         self.unsent, self._listed_at, self.outdated_uses = {}, {}, {}
 
     async def observe(self) -> None:
-        """Makes one round."""
+        """Asks the nodes once for their failing probes, the usage of nearly full volumes, their unsent volumes and
+        the users of outdated copies, and keeps the results.
+        """
         self.failed_paths = await self._ask_paths()
         self.usages = await self._ask_usages()
         await self._ask_unsent()
@@ -79,6 +91,9 @@ class NodeObserver:
         return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 
     async def _ask_paths(self) -> list[FailedPath]:
+        """Asks a sample of the nodes for their probes, and returns the failing paths between nodes that no other
+        fault explains. Also notes the faults of firewalls and host networks that the nodes report.
+        """
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
         settled = {
             node.mesh_index: node
@@ -120,7 +135,9 @@ class NodeObserver:
         ]
 
     def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:
-        """Returns the nodes whose probes fail, or have failed until lately, for another reason than a firewall."""
+        """Records the faults of the hosts' own networks from these reports. Returns the IDs of the nodes whose
+        failing probes such a fault explains, or has explained until lately.
+        """
         for node_id, report in reports.items():
             self.host_networks.pop(node_id, None)
             if report.host.has_fault:
@@ -167,6 +184,7 @@ class NodeObserver:
 
 
 def _failed(node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]) -> Iterator[FailedPath]:
+    """Yields the paths from one node to other nodes on which its last probes have failed."""
     # Without a transport nothing was sent, as the other host is not in the mesh yet.
     failing = {
         number: msgspec.structs.replace(kind, error=one_line(kind.error, _MAX_ERROR_CHARS))

@@ -1,4 +1,4 @@
-"""The published ports that everybody may reach, and probably should not. Pure."""
+"""Finds the published ports that everybody may reach, but probably should not, for the status. Pure."""
 
 from pyswarm.common.command_lines import command_line
 from pyswarm.common.docker.labels import PORTS_ALLOW_LABEL
@@ -13,7 +13,9 @@ MAX_OPEN_PORTS = 50
 
 
 def open_ports(view: View) -> tuple[OpenPort, ...]:
-    """Those of databases, by the names of their services. A stopped service answers nobody."""
+    """Returns the published ports of databases that are open to every client, sorted by service. Stopped services
+    are left out, as they answer nobody.
+    """
     found = [
         OpenPort(
             service=service.spec.name,
@@ -29,7 +31,9 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
 
 
 def ignored_label(service: Service) -> Explanation | None:
-    """Why a service's ports are open although it has the label that limits their clients."""
+    """Returns an explanation if a service has the label that limits the clients of its ports, but the label is not
+    applied. Returns None otherwise.
+    """
     endpoint = service.endpoint
     if (
         endpoint.ports_allow

@@ -1,4 +1,7 @@
-"""The problem of an outdated copy that a user's container mounts, so that the swarm cannot set it aside. Pure."""
+"""Finds the outdated copies of volumes that a user's own container still mounts, for the status. Pure.
+
+The swarm cannot set such a copy aside while it is mounted.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -17,7 +20,9 @@ _MAX_NAME_CHARS = 128
 
 
 def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse]]) -> Iterator[Problem]:
-    """Yields a warning for each such copy. ``uses`` has the nodes' reports, by their IDs."""
+    """Yields a warning for each outdated copy of a volume that containers outside the swarm still use. ``uses``
+    has the nodes' reports, by node ID and volume name.
+    """
     problems: dict[str, Problem] = {}
     for volume, copy in outdated_copies(view):
         name, node, report = volume.spec.name, view.nodes.get(copy.node_id), uses.get(copy.node_id, {})
@@ -25,7 +30,7 @@ def outdated_use_problems(view: View, uses: Mapping[str, Mapping[str, ForeignUse
         if node is None or not containers or volume_id(node.id, name) in view.volumes:
             continue
         if is_used_by_compose(volume, report) and can_move_out(view, volume):
-            continue  # the swarm is about to let go of it
+            continue  # the swarm is about to let go of this volume
         problem = _problem(node, name, containers)
         problems[problem.id] = problem
     yield from problems.values()

@@ -1,4 +1,4 @@
-"""The problem of a promoted node that does not become a manager, and does not say why. Pure."""
+"""Finds the promoted nodes that do not become managers and report no reason, for the status. Pure."""
 
 from collections.abc import Iterator, Mapping
 from datetime import datetime, timedelta
@@ -7,14 +7,15 @@ from pyswarm.common.types import NodeRole, NodeState
 from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 
-#: A promotion takes seconds.
+#: A promotion takes seconds, so one that takes longer than this is reported.
 _USUAL_TIME = timedelta(seconds=40)
 
 
 def pending_promotions(view: View, known: Mapping[str, datetime], now: datetime) -> dict[str, datetime]:
-    """Since when each node was seen promoted without being a manager, by its id; ``known`` is the last result.
+    """Returns since when each promoted node has been waiting to become a manager, by the node's ID.
 
-    The node's time of update does not tell, as each attempt to join changes the ports that it reports.
+    ``known`` is the previous result, whose times are kept. The node's ``updated_at`` cannot be used, as each
+    attempt to join changes the ports that the node reports.
     """
     return {
         node.id: min(known.get(node.id, now), now)
@@ -24,7 +25,12 @@ def pending_promotions(view: View, known: Mapping[str, datetime], now: datetime)
 
 
 def stalled_promotions(view: View, pending: Mapping[str, datetime], now: datetime) -> Iterator[Problem]:
-    """A node that reports its reason has that as its problem. Those of earlier releases seldom do."""
+    """Yields a warning for each promoted node that has not become a manager in the usual time, and reports no
+    reason.
+
+    A node that reports a reason gets its warning from ``node_warnings``. Nodes of earlier releases seldom report a
+    reason.
+    """
     for node_id, since in pending.items():
         node = view.nodes.get(node_id)
         if (

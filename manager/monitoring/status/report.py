@@ -1,4 +1,24 @@
-"""Puts all problems together: root causes first, with the services that fail because of them. Pure."""
+"""Runs all checks, and puts their problems together into the swarm's status. Pure.
+
+The checks run in three groups, and the group decides whether a problem can explain other problems:
+
+1. ``_RootCauses`` checks what services depend on: the leader, nodes, tunnels and host networks, and volumes. A
+   service whose troubles are all explained by these problems, or by a service that it depends on, is listed as
+   affected by one of them and gets no problem of its own. Firewalls and clocks are checked there too, but explain
+   no service.
+2. Every other service has at most one problem of its own. Certificates and the requests to domains are checked
+   next.
+3. The remaining checks, such as those of backups, notification targets and DNS zones, explain nothing. They are
+   skipped while there is no leader, as the work that they check cannot be done then.
+
+The rules for the result:
+
+- A problem that explains a service's trouble is an error, whatever its own severity.
+- A drained or paused node is a problem only while a service waits for it.
+- Errors come before warnings. Then problems are sorted by kind, the nearest to the root cause first, and then by
+  age.
+- The swarm is healthy if there is no error.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
@@ -52,17 +72,21 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.recovery.loss_wording import swarm_summary
 
-#: Only listed problems are announced, and a summary refers to the status for those that it leaves out.
+#: The most problems that a status lists. It is high, because only listed problems are announced, and a
+#: notification refers to the status for the problems that it leaves out.
 MAX_PROBLEMS = 200
-#: The nearer to the root, the earlier.
+#: The kinds of problems in the order in which they are listed: the nearer to the root cause, the earlier.
 _KINDS = ("swarm", "node", "network", "volume", "service", "domain", "backup")
 
 
 @dataclass(frozen=True)
 class StatusFacts:
-    """What is known beside the store. ``placements`` has the scheduler's explanations by service id, ``usages``
-    those of nearly full volumes by their ids, and ``first_seen`` the earliest known time of earlier problems, by
-    id and severity, as an error has not begun with the warning before it."""
+    """The inputs of the status that are not in the store, such as the nodes' answers and the examined services.
+
+    ``placements`` has the scheduler's explanations by service ID, and ``usages`` the usage of nearly full volumes
+    by volume ID. ``first_seen`` has the earliest known time of each earlier problem. Its key includes the
+    severity, so that an error does not seem to have begun with the warning before it.
+    """
 
     now: datetime
     services: Sequence[ServiceHealth]
@@ -76,13 +100,13 @@ class StatusFacts:
     node_usage: Mapping[str, NodeUsage] = field(default_factory=dict)
     #: What the firewall of each node blocks, by its id.
     firewall_faults: Mapping[str, str] = field(default_factory=dict)
-    #: For the loss of each host; none without a leader, which every failover needs.
+    #: The plan for the loss of each host. Empty without a leader, because every failover needs a leader.
     loss_plans: Sequence[HostLossPlan] = ()
     #: The keys of the services' images that no node had when it was last asked.
     missing_images: Set[str] = frozenset()
     #: Since when each promoted node has not been a manager, by its id.
     promotions: Mapping[str, datetime] = field(default_factory=dict)
-    #: The hosts that were refused as another one is the same node, by its id.
+    #: The hosts that were refused because another host is the same node, by the node's ID.
     refused_hosts: Mapping[str, Sequence[RefusedHost]] = field(default_factory=dict)
     #: The faults of each node's own network, by its id.
     host_networks: Mapping[str, HostNetwork] = field(default_factory=dict)
@@ -93,12 +117,14 @@ class StatusFacts:
     #: By how much the clock of each node is ahead of the leader's, by its id.
     clock_offsets_s: Mapping[str, float] = field(default_factory=dict)
     path_reports: PathReports = field(default_factory=dict)
-    #: How the visitors of each service's domains fare, by its id.
+    #: Whether each service's domains are available to visitors, by the service's ID.
     availability: Mapping[str, Availability] = field(default_factory=dict)
 
 
 def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
-    """The status of what ``view`` shows."""
+    """Returns the status of the swarm as ``view`` shows it: its problems with the worst first, a summary in
+    numbers, and notices.
+    """
     causes = _RootCauses(view, facts)
     own: list[Problem] = []
     affected: dict[str, list[str]] = {}
@@ -119,7 +145,7 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
     # Draining a node is no problem until a service waits for it.
     if nodes.INACTIVE_PROBLEM_ID in affected:
         found.append(nodes.inactive_problem(view, causes.awaited.values()))
-    # Without a leader no copy is made, which is no problem of its own.
+    # Without a leader no backup or standby is made, which is no problem of its own.
     if facts.no_leader is None or facts.no_leader.is_elected:
         found += volumes.copy_problems(view, facts.now)
         found += delivery_problems(view)
@@ -153,14 +179,23 @@ def _awaits_reboot(node: Node) -> bool:
 def _own_problem(
     view: View, health: ServiceHealth, facts: StatusFacts, of_image: Problem | None
 ) -> Problem | None:
-    """An image without which no task can start explains their failures."""
+    """Returns the one problem to list for a service that no root cause explains, or None if it has no problem.
+
+    ``of_image`` is the problem that its image is missing. It comes first if it is an error, because it then
+    explains why tasks fail, and otherwise last.
+    """
     if of_image is not None and of_image.severity is Severity.ERROR:
         return of_image
     return service_problem(view, health, facts.placements.get(health.service.id), facts.now) or of_image
 
 
 def _completed(problem: Problem, affected: Sequence[str], facts: StatusFacts) -> Problem:
-    """The store forgets old tasks and has no time for some problems, so the earliest one that was seen is kept."""
+    """Returns the problem with the services that it affects, which make it an error, and with the earliest known
+    time of its start.
+
+    The earliest time that was ever seen is kept, because the store forgets old tasks and has no time for some
+    problems.
+    """
     if affected:
         problem = replace(problem, affected=tuple(sorted(affected)), severity=Severity.ERROR)
     seen_at = facts.first_seen.get((problem.id, problem.severity), facts.now)
@@ -186,13 +221,16 @@ def _summary(view: View, facts: StatusFacts, broken: int) -> Summary:
 
 
 class _RootCauses:
-    """The problems below services, and which of them explains a service's trouble."""
+    """Finds the problems of nodes, networks and volumes, and tells which of these problems explains a service's
+    trouble.
+    """
 
     def __init__(self, view: View, facts: StatusFacts) -> None:
         self._view = view
         self._by_id = {health.service.id: health for health in facts.services}
-        #: The ids of problems: by the id of a node that runs nothing, or whose tunnel is blocked; and by the
-        #: service id and slot whose data is on such a node, or in a full volume.
+        #: These four map what is broken to the ID of its problem. ``_outages`` and ``_tunnels`` are by the ID of a
+        #: node that runs nothing, or whose tunnel fails. ``_stranded`` and ``_full`` are by the service ID and
+        #: slot whose volume is out of reach, or full.
         self._outages: dict[str, str] = {}
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
@@ -200,8 +238,8 @@ class _RootCauses:
         self.problems = [*self._of_nodes(facts), *self._of_tunnels(facts), *self._of_volumes(facts)]
         self.problems += firewall_problems(view, facts.firewall_faults)
         self.problems += nodes.clock_problems(view, facts.clock_offsets_s)
-        #: The nodes that work, but are drained or paused; and by id those for which ``root_of`` found a service
-        #: waiting.
+        #: ``_inactive`` has the nodes that work, but are drained or paused. ``awaited`` has, by ID, those of them
+        #: for which ``root_of`` has found a service waiting.
         self._inactive = [
             node
             for node in view.nodes.values()
@@ -258,8 +296,11 @@ class _RootCauses:
             yield problem
 
     def root_of(self, health: ServiceHealth, visited: frozenset[str] = frozenset()) -> str:
-        """The id of the problem that explains all troubles of a service; empty if it has a problem of its own, or
-        none."""
+        """Returns the ID of the problem that is the root cause of a service's troubles.
+
+        Returns an empty string if the service has no trouble, or has a trouble that no other problem explains.
+        ``visited`` has the IDs of the services that were already followed through their dependencies.
+        """
         if health.no_node:
             return self._only_fitting(health)
         # A paused update needs a command of its own, also after its cause is gone.
@@ -273,6 +314,9 @@ class _RootCauses:
         return first if first and all(roots) else ""
 
     def _root_of_slot(self, health: ServiceHealth, trouble: SlotTrouble, fitting: str, dependency: str) -> str:
+        """Returns the ID of the problem that explains the trouble of one slot, or an empty string if no problem
+        does.
+        """
         task = trouble.task
         slot = (task.service_id, task.slot)
         if root := self._stranded.get(slot) or self._outages.get(task.node_id):
@@ -287,8 +331,13 @@ class _RootCauses:
         return self._full.get(slot) or dependency or tunnel
 
     def _only_fitting(self, health: ServiceHealth) -> str:
-        """If no active, working node meets the service's constraints, the problem of those that do. An outage
-        comes before a drain, which somebody has asked for."""
+        """Returns the ID of the problem that makes all nodes unusable that meet the service's constraints: an
+        outage, or else a drain or pause.
+
+        Returns an empty string if an active, working node meets the constraints, or if no unusable node does. An
+        outage comes first, because somebody has asked for a drain. The drained or paused nodes that the service
+        waits for are added to ``awaited``.
+        """
         if not self._outages and not self._inactive:
             return ""
         fitness, root = Fitness(health.service, {}), ""
@@ -304,7 +353,9 @@ class _RootCauses:
         return nodes.INACTIVE_PROBLEM_ID if fitting else ""
 
     def _failed_dependency(self, health: ServiceHealth, visited: frozenset[str]) -> str:
-        """The root cause of a service that is down and on which this one depends, directly or not."""
+        """Looks for a service that is down and on which this service depends, directly or not. Returns the ID of
+        that service's root cause or own problem, or an empty string if no dependency is down.
+        """
         seen, waiting = set(visited), [health]
         while waiting:
             spec = waiting.pop().service.spec
@@ -321,7 +372,11 @@ class _RootCauses:
 
 
 def firewall_problems(view: View, faults: Mapping[str, str]) -> Iterator[Problem]:
-    """``faults`` has what each node has reported, by its id. Commands to paste are never taken from a node."""
+    """Yields an error for each ready node whose firewall blocks its containers. ``faults`` has the nodes' reports,
+    by node ID.
+
+    The problem has no commands, because commands for a user to paste are never taken from a node.
+    """
     for node_id, fault in faults.items():
         if (node := view.nodes.get(node_id)) is not None and node.status.state is NodeState.READY:
             name = node.display_name

@@ -1,4 +1,4 @@
-"""Examines a service, and describes its problem. Pure."""
+"""Examines the tasks of a service, and describes the service's problem for the status. Pure."""
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
@@ -33,7 +33,10 @@ ROLLBACK_NOTICE = timedelta(days=1)
 
 
 class ServiceHealth(NamedTuple):
-    """What was found about a service. ``no_node`` says why a global service has no task at all."""
+    """The result of examining one service: its counts of tasks, and its slots that are in trouble.
+
+    ``no_node`` says why a global service has no task at all, and is otherwise empty.
+    """
 
     service: Service
     counts: ServiceStatus
@@ -42,18 +45,22 @@ class ServiceHealth(NamedTuple):
 
     @property
     def unplaced(self) -> Task | None:
-        """The task for which the scheduler's explanation is needed."""
+        """The first task for which the scheduler finds no node, or None if there is no such task."""
         return next((each.task for each in self.troubles if each.symptom is Symptom.UNPLACED), None)
 
     @property
     def is_down(self) -> bool:
-        """Whether the services that depend on this one cannot work."""
+        """Whether the service is in trouble and has no running task, or is a job in trouble, so that the services
+        that depend on it cannot work.
+        """
         is_in_trouble = bool(self.troubles or self.no_node)
         return is_in_trouble and (self.service.spec.mode.is_job or not self.counts.running_tasks)
 
 
 def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
-    """Looks at all tasks of the service."""
+    """Examines all tasks of a service, and returns their counts and the slots that are in trouble. A stopped
+    service has no troubles.
+    """
     counts = status_of(view, service)
     owner_name = service.spec.task_template.pyswarm.network_service
     owner = view.services.by_name(owner_name) if owner_name else None
@@ -70,7 +77,9 @@ def examine(view: View, service: Service, now: datetime) -> ServiceHealth:
 def service_problem(
     view: View, health: ServiceHealth, placement: TaskDiagnosis | None, now: datetime
 ) -> Problem | None:
-    """The service's problem, if it has one. ``placement`` explains ``health.unplaced``."""
+    """Returns the service's most important problem, or None if it has no problem. ``placement`` is the scheduler's
+    explanation of ``health.unplaced``.
+    """
     service = health.service
     if health.troubles:
         repaired_at = _dependencies_started_at(view, service)
@@ -93,13 +102,16 @@ def service_problem(
 
 
 def _dependencies_started_at(view: View, service: Service) -> datetime:
+    """Returns when the newest serving task of the service's dependencies started to run, or ``EPOCH`` if there is
+    no such task.
+    """
     needed = (find_dependency(view, service.spec, each.service) for each in service.spec.pyswarm.depends_on)
     tasks = (task for each in needed if each is not None for task in view.tasks.by_service(each.id))
     return max((task.status.running_since or EPOCH for task in tasks if task.is_serving), default=EPOCH)
 
 
 def explain_trouble(view: View, service: Service, trouble: SlotTrouble) -> Explanation:
-    """Explains the last failure in a slot."""
+    """Returns the cause of the latest failure in a slot, and a remedy."""
     return _failure(view, service, trouble.failures[0], is_repeated=len(trouble.failures) > 1)
 
 
@@ -212,7 +224,9 @@ def _no_node(view: View, service: Service, why: str) -> Explanation:
 
 
 def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Explanation:
-    """Adds how much of the service still works, and whether an update brought the trouble."""
+    """Returns the explanation with added context: whether the task was restarted or given up, how many tasks still
+    run, and whether an update is paused or can be undone.
+    """
     service, counts = health.service, health.counts
     name, facts = service.spec.name, [told.cause]
     if has_given_up(task):
@@ -240,7 +254,11 @@ def _update_or_rollback(service: Service) -> str:
 
 
 def _update_problem(view: View, service: Service, now: datetime) -> Problem | None:
-    """An update that has failed, although no slot is in trouble now."""
+    """Returns the problem of a service whose update is paused, or was rolled back automatically within the last
+    day. Returns None otherwise.
+
+    Call it for a service that has no slot in trouble.
+    """
     update, name = service.update_status, service.spec.name
     if update is None or update.started_at is None or service.stopped is not None:
         return None
@@ -266,7 +284,9 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
-    """The old tasks still run, as the new one has failed before it replaced any."""
+    """Returns the error for a service whose update or rollback is paused although no slot is in trouble. That
+    happens when a new task has failed before it replaced an old task.
+    """
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
     commands = [command_line("pyswarm service update --force", name)]
     commands += [command_line("pyswarm service rollback", name)] if service.previous_spec is not None else []

@@ -1,4 +1,13 @@
-"""Decides which slots of a service are in trouble, as opposed to on their way to running. Pure."""
+"""Decides which slots of a service are in trouble, as opposed to on their way to running. Pure.
+
+A slot is a numbered replica, such as ``web.3``, that successive tasks fill. A slot is in trouble if:
+
+- its tasks fail, until a new task runs. After repeated failures, the new task must also have run for a while;
+- the scheduler has found no node for its task for some seconds;
+- its task is paused;
+- its task has long waited for an image while no task of the service runs, or is slow to start for another reason;
+- it belongs to a scheduled job, and still runs well after the next run was due.
+"""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
@@ -22,16 +31,18 @@ PLACEMENT_GRACE = timedelta(seconds=5)
 #: How long a service may wait for its image while none of its tasks runs. A first deployment takes nothing away
 #: from visitors, and usually has to pull the image.
 IMAGE_GRACE, FIRST_IMAGE_GRACE = timedelta(seconds=10), timedelta(minutes=1)
-#: After repeated failures, a task has recovered once it has run for twice as long as the last one, within these.
+#: After repeated failures, a task has recovered once it has run for twice as long as the last failed task, but
+#: within these bounds.
 MIN_RECOVERY, MAX_RECOVERY = timedelta(seconds=30), timedelta(minutes=10)
 #: A task's end is reported within this time.
 _REPORT_TIME = timedelta(seconds=2)
-#: With such a restart delay, a service whose tasks exit with 0 is a periodic job.
+#: With a restart delay of at least this, a service whose tasks exit with 0 counts as a periodic job, and not as
+#: failing.
 _PERIODIC_DELAY_S = 60
 
 
 class Symptom(IntEnum):
-    """What is wrong with a slot. The one that explains most comes first."""
+    """The kinds of trouble that a slot can have. A lower value explains more, and is reported first."""
 
     FAILING = 1
     UNPLACED = 2
@@ -43,7 +54,11 @@ class Symptom(IntEnum):
 
 
 class SlotTrouble(NamedTuple):
-    """``task`` is the slot's present one. ``failures`` are those that failed in a row, the newest first."""
+    """Describes what is wrong with one slot of a service, and since when.
+
+    ``task`` is the slot's present task. ``failures`` are the slot's tasks that have failed in a row, the newest
+    first.
+    """
 
     symptom: Symptom
     task: Task
@@ -52,7 +67,9 @@ class SlotTrouble(NamedTuple):
 
 
 def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
-    """The service's troubles, by symptom, and then the oldest first. For a job, only those of its present run."""
+    """Returns the troubles of a service's slots, sorted by symptom and then with the oldest first. For a job, only
+    its present run counts.
+    """
     run = service.job_status.job_iteration.index if service.job_status is not None else None
     tasks = view.tasks.by_service(service.id)
     suspects = [task for task in tasks if task.job_iteration == run and _is_suspect(task, now)]
@@ -72,8 +89,9 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
 
 
 def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
-    """What a scheduled job's present run does not show: that the last one has failed, until this one completes;
-    and that this one holds up the next."""
+    """Returns the troubles of a scheduled job that is running: the slots that have failed in the previous run and
+    not yet completed in this run, and the tasks that hold up the next run.
+    """
     schedule, job = service.schedule, service.job_status
     if schedule is None or job is None or not schedule.is_running:
         return []
@@ -94,8 +112,11 @@ def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotT
 
 
 def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) -> bool:
-    """Whether a slot that kept failing has a task that runs and is not expected to end like the others: it has
-    outlived them, or what they need was ``repaired_at`` a time after the last of them was made."""
+    """Returns whether a slot that kept failing now has a running task that is not expected to fail too.
+
+    That is so if the task has run for twice as long as the last failed task, or if ``repaired_at``, the latest
+    start of the service's dependencies, is after the last failed task was created.
+    """
     task, failures = trouble.task, trouble.failures
     if trouble.symptom is not Symptom.FAILING or not task.is_serving:
         return False
@@ -104,25 +125,28 @@ def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) ->
 
 
 def has_given_up(task: Task) -> bool:
-    """Whether the task has ended, and the restart policy does not replace it."""
+    """Returns whether the task has ended, and the restart policy does not replace it."""
     return task.stop_reason.startswith(NOT_RESTARTED)
 
 
 def ended_at(task: Task) -> datetime:
-    """When the task ended, by a leader's clock."""
+    """Returns when the task ended, by a leader's clock."""
     return task.status.ended_at or task.updated_at
 
 
 def _is_suspect(task: Task, now: datetime) -> bool:
-    """A quick test that nearly all tasks of a large swarm fail."""
+    """Returns whether a task may be in trouble and needs a closer look. This quick test rules out nearly all tasks
+    of a large swarm.
+    """
     if not task.is_serving:
         return task.is_wanted or has_given_up(task)
     return task.restarts > 1 and now - (task.status.running_since or now) < MAX_RECOVERY
 
 
 def _image_grace(service: Service, tasks: Collection[Task]) -> timedelta | None:
-    """Returns how long the service's tasks may wait for their image. Returns None if they take nothing away by
-    waiting, because another task runs or the service is a job."""
+    """Returns how long the service's tasks may wait for their image before that is a problem. Returns None if the
+    wait causes no outage, because another task runs or the service is a job.
+    """
     if service.spec.mode.is_job or any(task.is_serving for task in tasks):
         return None
     has_run = any(task.status.running_since is not None for task in tasks)
@@ -130,8 +154,9 @@ def _image_grace(service: Service, tasks: Collection[Task]) -> timedelta | None:
 
 
 def _waits_for_image(task: Task) -> bool:
-    """Whether the task is in the step in which its node gets the image. A sidecar also waits in that step for the
-    task whose network it uses, and says so."""
+    """Returns whether the task is preparing, the state in which its node gets the image. A sidecar that waits in
+    that state for the task whose network it uses does not count.
+    """
     is_preparing = task.is_wanted and task.status.state is TaskState.PREPARING
     return is_preparing and not task.status.message.startswith("waiting for")
 
@@ -164,13 +189,17 @@ def _trouble(
 
 
 def _has_outdated_volume(view: View, task: Task) -> bool:
-    """Whether the task is held until a user chooses between two epochs."""
+    """Returns whether the task's slot has a volume of which another node has a newer copy. Such a task is held
+    until a user chooses between the copies.
+    """
     claims = (claim for each in view.volumes.values() if each.replication.newer_node_id for claim in each.claims)
     return any((claim.service_id, claim.slot) == (task.service_id, task.slot) for claim in claims)
 
 
 def _failures(view: View, service: Service, task: Task) -> list[Task]:
-    """The failures in a row that led to ``task``, or end with it. Those of another spec do not count."""
+    """Returns the tasks of the slot that have failed in a row before ``task``, or up to and including it, the
+    newest first. Tasks with another spec or image do not count.
+    """
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(
         (
@@ -195,8 +224,10 @@ def _failures(view: View, service: Service, task: Task) -> list[Task]:
 
 
 def _has_left_site_down(view: View, service: Service, task: Task) -> bool:
-    """Whether the task has exited with code 0 for good, and no other task answers the service's domains. Other
-    services may end like that, but the visitors of a domain get 503."""
+    """Returns whether the task has exited with code 0 for good, and no other task answers the service's domains.
+
+    A service without domains may end like that, but the visitors of a domain get the status 503.
+    """
     if not service.endpoint.domains or service.spec.mode.is_job or is_stopped(view, service):
         return False
     has_exited = task.status.state is TaskState.COMPLETE and has_given_up(task)
@@ -218,7 +249,11 @@ def _has_failed(service: Service, task: Task) -> bool:
 
 
 def _has_recovered(task: Task, failures: Sequence[Task], now: datetime) -> bool:
-    """A task in a crash loop runs for a moment each time, which must not hide the problem."""
+    """Returns whether a running task ends its slot's trouble: at once after a single failure, and after repeated
+    failures only once it has run for long enough.
+
+    A task in a crash loop runs for a moment each time, which must not hide the problem.
+    """
     needed = min(max(2 * _run_time(failures[0]), MIN_RECOVERY), MAX_RECOVERY)
     return len(failures) < 2 or now - (task.status.running_since or now) >= needed
 

@@ -1,4 +1,4 @@
-"""The problems of volumes with a synchronous standby. Pure."""
+"""Finds the problems of volumes that have a synchronous standby, for the status. Pure."""
 
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
@@ -25,7 +25,9 @@ _NO_FAILOVER = {
 
 
 class _Finding(NamedTuple):
-    """``what`` follows the volume's name."""
+    """The texts, commands and severity of a problem with a synchronous standby. ``what`` follows the volume's name
+    in the title.
+    """
 
     what: str
     cause: str
@@ -36,8 +38,12 @@ class _Finding(NamedTuple):
 
 
 def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator[tuple[Volume, Problem]]:
-    """Each volume that is degraded or waits, with its problem. Nothing is written to those with an error.
-    ``lost_managers`` are the ids of those that do not answer, if that has cost the quorum."""
+    """Yields each volume with a synchronous standby that waits, is degraded or would not fail over, together with
+    its problem.
+
+    An error means that nothing can be written to the volume. ``lost_managers`` are the IDs of the unreachable
+    managers if their loss has cost the quorum, and otherwise empty.
+    """
     groups = Groups(view.services.values(), view.volumes.values())
     for volume in view.volumes.values():
         if (status := volume.replication.sync_status) is None:
@@ -50,7 +56,9 @@ def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator
 
 
 def service_notes(view: View, service_id: str) -> Iterator[str]:
-    """For ``service why``: the service's volumes that wait."""
+    """Yields a note for ``service why`` about each volume of the service that has a synchronous standby and is
+    waiting or failing over.
+    """
     for volume in view.volumes.values():
         status = volume.replication.sync_status
         is_used = any(claim.service_id == service_id for claim in volume.claims)
@@ -78,6 +86,9 @@ def _problem(view: View, volume: Volume, status: SyncStatus, found: _Finding) ->
 
 
 def _waiting(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
+    """Returns the finding for a volume whose own host is lost or cannot serve it at present, or None if the volume
+    is not in such a state.
+    """
     primary, standby = hostname_of(view, volume), view.nodes.display_name(standby_id(volume))
     condition = status.condition
     if condition is Condition.FAILING_OVER:
@@ -106,7 +117,9 @@ def _waiting(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
 
 
 def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
-    """Only a user can let the volume go on without its other host."""
+    """Returns the error for a volume that waits because only a user may decide to go on without one of its two
+    hosts. The last resort names the command for that.
+    """
     last_resort, commands = "", tuple[str, ...]()
     if is_gone(view, volume.node_id):
         last_resort = "If that is impossible, see with which copy it can continue."
@@ -118,6 +131,9 @@ def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
 
 
 def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
+    """Returns the warning for a volume that takes writes while its standby is not current, or None if the volume
+    is not in such a state.
+    """
     standby, condition = view.nodes.display_name(standby_id(volume)), status.condition
     inspect = (command_line("pyswarm volume inspect", volume_ref(view, volume)),)
     what, replaced = "has no current standby", "After 5 minutes, another node gets a copy."
@@ -140,7 +156,12 @@ def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None
 
 
 def _without_quorum(view: View, volume: Volume, lost_managers: Collection[str]) -> _Finding | None:
-    """No leader has stored what became of the volume."""
+    """Returns a warning if the host of the volume or of its standby is among the managers whose loss has cost the
+    quorum, and None otherwise.
+
+    Without a leader the volume's stored state is not updated, so the volume may be waiting although it looks
+    current.
+    """
     for node_id, effect in _effects(volume):
         if node_id in lost_managers:
             hostname = view.nodes.display_name(node_id)
@@ -150,14 +171,18 @@ def _without_quorum(view: View, volume: Volume, lost_managers: Collection[str]) 
 
 
 def _effects(volume: Volume) -> tuple[tuple[str, str], ...]:
-    """What the loss of each of its hosts does without a quorum."""
+    """Returns the IDs of the volume's two nodes, each with a phrase for what its loss does to the volume while the
+    managers have no quorum.
+    """
     return (volume.node_id, "it does not fail over"), (standby_id(volume), "its writes wait")
 
 
 def _at_risk(view: View, group: Group) -> _Finding | None:
-    """The standby is current, but would not help."""
+    """Returns a warning if a group's standby is current but would not help: something keeps the group from failing
+    over, or the loss of one of its hosts would cost the quorum. Returns None otherwise.
+    """
     volume = group.volumes[0]
-    # The others of its group have findings of their own while their standbys are being set up.
+    # The group's other volumes have findings of their own while their standbys are being set up.
     is_settled = all(standby_id(each) or not each.settings.is_synchronous for each in group.volumes)
     if is_settled and (obstacle := failover_obstacle(view, group)):
         others = (each for each in group.volumes if not each.settings.is_synchronous)
@@ -180,6 +205,9 @@ def _update(view: View, volume: Volume) -> str:
 
 
 def _promote(view: View) -> tuple[str, ...]:
+    """Returns the command that promotes enough workers to have three managers, or no command if too few workers
+    are ready.
+    """
     needed = 3 - len(view.nodes.managers())
     ready = (node for node in view.nodes.values() if node.status.state is NodeState.READY)
     workers = sorted(

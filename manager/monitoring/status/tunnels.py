@@ -12,12 +12,15 @@ from pyswarm.common.types.status import Problem, Severity
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.monitoring.status.wording import MAX_NAMED
 
-#: Beyond so many hosts, the fault is in the network as a whole, and naming more of them does not help.
+#: The most hosts that are blamed. Beyond that, the fault is in the network as a whole, and naming more hosts does
+#: not help.
 MAX_BLAMED = 5
 
 
 class FailedPath(NamedTuple):
-    """The last probe from one node to another, by their ids."""
+    """A probe from one node to another that has failed. ``source`` and ``target`` are node IDs, and ``kind`` has
+    the transports and the error.
+    """
 
     source: str
     target: str
@@ -25,7 +28,11 @@ class FailedPath(NamedTuple):
 
 
 def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[set[str], Problem]]:
-    """One problem for each host that is part of the most failing paths, with the ids of the nodes at both ends."""
+    """Yields errors for blocked tunnels, each with the IDs of the nodes at the ends of the failing paths.
+
+    The first error blames the host that is part of the most failing paths. Each further error does the same for
+    the paths that are left.
+    """
     ready = {node.id: node for node in view.nodes.values() if node.status.state is NodeState.READY}
     left = [path for path in failed if path.source in ready and path.target in ready]
     for _ in range(MAX_BLAMED):
@@ -54,7 +61,9 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
 
 
 def _ports(view: View, kind: PathKind) -> str:
-    """The ports of the transports that fail. The error names those, unless all do."""
+    """Returns the UDP ports of the transports that fail, as a text such as "4789/udp". The probe's error names the
+    failing transports, unless all of them fail.
+    """
     assert view.cluster is not None  # noqa: S101 - it has nodes
     failing = [name for name in kind.transports if f"over {name}" in kind.error] or kind.transports
     port = view.cluster.data_path_port

@@ -1,4 +1,6 @@
-"""The data that would be lost with its host, although nothing has failed. Pure."""
+"""Finds the data that would be lost with its host although nothing has failed, for a notice in the status.
+Pure.
+"""
 
 from collections.abc import Iterator, Set
 
@@ -26,7 +28,10 @@ _REMEDIES = {
 
 
 def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
-    """The volumes and writable host paths without a copy elsewhere, except those that have a problem for it."""
+    """Returns the volumes and writable host paths that have no copy on another host or in a backup store.
+
+    A volume is left out if one of the ``problem_ids`` already reports its backup or standby.
+    """
     found = (*_volumes(view, problem_ids), *_paths(view))
     return tuple(sorted(found, key=lambda each: (each.kind != "volume", each.remedy, each.hostname, each.name)))
 

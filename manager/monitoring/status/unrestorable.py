@@ -1,4 +1,4 @@
-"""The problem of a path whose backups cannot be restored where it is. Pure."""
+"""Finds the host paths whose backups could not be restored to the same place, for the status. Pure."""
 
 from collections.abc import Iterator
 
@@ -12,7 +12,10 @@ from pyswarm.manager.volume_data.operations.restorability import PathReports, wh
 
 
 def unrestorable_problems(view: View, reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for each such path. A node that is down or silent has a problem of its own."""
+    """Yields a warning for each recorded host path whose backups could not be restored in place on its host.
+
+    The paths of a node that is down or has not answered are left out, as that node has a problem of its own.
+    """
     for record in view.volumes.values():
         if not is_path(record.spec.name) or record.id not in reports or is_gone(view, record.node_id):
             continue

@@ -1,4 +1,8 @@
-"""The problem of writes that a failover has left on a host, one for the volumes and paths of each task. Pure."""
+"""Finds unsent data for the status: the writes that stayed on a host when its volumes failed over from an older
+copy. Pure.
+
+The volumes and paths that one task writes share one problem.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -23,8 +27,11 @@ from pyswarm.manager.volume_data.projects.unsent import (
 
 
 def unsent_problems(view: View, names: Mapping[str, Sequence[str]], reports: PathReports) -> Iterator[Problem]:
-    """Yields a warning for unsent data that has not returned. ``names`` are those of the unsent volumes, by the id
-    of their node."""
+    """Yields a warning for each set of data that a failover has left behind on a node, unless that data was
+    restored since.
+
+    ``names`` are the names of the unsent volumes, by the ID of their node.
+    """
     node_ids = set(names)
     for volume in view.volumes.values():
         if is_path(volume.spec.name):
@@ -61,7 +68,7 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
 def _way_back(
     view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
 ) -> tuple[str, tuple[str, ...]]:
-    """Returns a sentence on how to get the writes back, and the commands for that."""
+    """Returns the advice on how to get unsent writes back, and the commands for that."""
     host = view.nodes.ref_of(node.id)
     obstacle, latest = why_not_returnable(view, unsent), latest_copies(unsent)
     if not obstacle and any(copy in waiting for copy in latest):
@@ -76,6 +83,7 @@ def _way_back(
 
 
 def _removal(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
+    """Returns a phrase that tells the user how to delete these unsent volumes and paths."""
     names, ways = [copy.source.spec.name for copy in copies], []
     if refs := [on_host(view.nodes.ref_of(node.id), name) for name in names if not is_path(name)]:
         ways.append(f"run {quoted_command('pyswarm volume rm', *refs)}")

@@ -1,4 +1,4 @@
-"""The problems of volumes: their space, backups and standbys. Pure."""
+"""Finds the problems with the space, backups and asynchronous standbys of volumes, for the status. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -20,14 +20,16 @@ from pyswarm.manager.volume_data.backups import defaults, protection, records
 from pyswarm.manager.volume_data.backups.due import FIRST_BACKUP_AFTER, own_attempt
 from pyswarm.manager.volume_data.standby.decisions import is_late
 
-#: File systems refuse writes before the last byte is used.
+#: A volume counts as full from this share of its size, as file systems refuse writes before the last byte is used.
 FULL_RATIO = 0.95
 _MIB, _GIB = 1 << 20, 1 << 30
 _SIZE_REMEDY = "Give it a size, which restarts its tasks once. It is then backed up from snapshots, with no pause."
 
 
 def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
-    """The volumes that their nodes report as nearly full."""
+    """Yields each volume that its node reports as nearly full, together with the node. Nodes that are down are
+    left out.
+    """
     for node in view.nodes.values():
         space = node.description.volume_space
         for name in space.nearly_full if space is not None and not node.status.is_away else ():
@@ -36,7 +38,9 @@ def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
 
 
 def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, VolumeUsage]) -> Problem:
-    """The problem of a nearly full volume. ``usages`` has what nodes have said of such volumes, by their ids."""
+    """Returns the warning for a nearly full volume, or the error for a full volume. ``usages`` has the usage that
+    nodes have reported for such volumes, by volume ID.
+    """
     name, usage = volume.spec.name, usages.get(volume.id)
     space = node.description.volume_space
     size_bytes = space.sizes.get(name, 0) if space is not None else 0
@@ -56,7 +60,11 @@ def space_problem(view: View, node: Node, volume: Volume, usages: Mapping[str, V
 
 
 def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
-    """The backups and standbys that fail or are late. Those of a lost node are part of its problem."""
+    """Yields a warning for each volume whose backups fail, are overdue or are limited by the default schedule, and
+    for each asynchronous standby that is late or missing.
+
+    The volumes of a lost node are left out, as they are part of that node's problem.
+    """
     backups = records.by_volume(records.existing(view, view.backups.values()))
     of_kind = (op for op in view.operations.values() if op.spec.kind == records.BACKUP)
     operations = sorted((op for op in of_kind if not op.spec.is_for_deployment), key=lambda op: op.created_at)
@@ -90,20 +98,29 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
 
 
 def _scheduled_since(view: View, volume: Volume, backups: Sequence[Backup]) -> datetime:
-    """An old volume is not overdue the moment that the swarm gets a default schedule. When that was is not stored,
-    but it was no later than the swarm's last change."""
+    """Returns the time from which the first backup of a volume is expected.
+
+    An old volume must not be overdue as soon as the swarm gets a default schedule. The time of that change is not
+    stored, so the time of the swarm's last change stands in for it.
+    """
     is_default = defaults.applies(view, volume, backups)
     changed_at = view.cluster.updated_at if view.cluster is not None and is_default else volume.created_at
     return max(volume.created_at, changed_at) + FIRST_BACKUP_AFTER
 
 
 def _has_failed(attempt: Operation, backups: Sequence[Backup]) -> bool:
-    """A failure is over once a backup has the volume's data, as one of a set that has failed for another."""
+    """Returns whether an attempt to back up a volume has failed, and no backup has saved the volume's data since.
+
+    A later backup counts even if it was part of a set that has failed for another volume.
+    """
     is_over = any(backup.fresh_at > max(attempt.created_at, attempt.updated_at) for backup in backups)
     return attempt.state is OperationState.FAILED and not is_over
 
 
 def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection) -> Problem:
+    """Returns the warning for a volume that the default schedule cannot back up, as it is too large or too busy,
+    or no node has room.
+    """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     pause = [] if has_snapshots(volume.settings) else [option("--backup-max-pause", "5m")]
     if volume.unprotected is Obstacle.NO_ROOM:
@@ -119,6 +136,9 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
 
 
 def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
+    """Returns the warning for a volume that the default schedule backs up only once a day, because its tasks need
+    a long pause.
+    """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     cause = (
         f"A copy needs a longer pause than {defaults.SHORT_PAUSE_S:g} s, "

@@ -1,9 +1,12 @@
-"""What the texts of all problems share. Pure."""
+"""Helpers for the texts of the problems in the status. Pure."""
 
 #: How many nodes or services a sentence names.
 MAX_NAMED = 5
 
 
 def sentence(text: str) -> str:
-    """A message as a sentence. Only for messages that do not begin with a name."""
+    """Returns the text with a capital first letter and one final full stop, or an empty string for an empty text.
+
+    Do not use it for a text that begins with a name, whose spelling must stay.
+    """
     return f"{text[:1].upper()}{text[1:].rstrip('.')}." if text else ""

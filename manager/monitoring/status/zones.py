@@ -1,4 +1,4 @@
-"""The problems of DNS zones. Pure."""
+"""Finds the problems of the DNS zones whose records the swarm manages, for the status. Pure."""
 
 from collections.abc import Iterator
 
@@ -11,7 +11,9 @@ from pyswarm.manager.resources.zones.status import failure_summary, secret_name,
 
 
 def zone_problems(view: View) -> Iterator[Problem]:
-    """Yields the problems of all zones. A user who is limited to stacks has no zones in ``view``."""
+    """Yields a warning for each DNS zone whose records are not updated, and for each of a zone's other warnings. A
+    user who is limited to stacks has no zones in ``view``.
+    """
     for zone in view.zones.values():
         if zone.is_paused:
             options = [option("--provider", zone.spec.provider), option("--secret", secret_name(view, zone))]

@@ -1,4 +1,7 @@
-"""Adds up the nodes' samples by service and by node. Pure."""
+"""Adds up the nodes' samples of CPU, memory and requests by service and by node, for the last hour. Pure.
+
+A step is one sampling interval of ``STEP_S`` seconds. Steps are numbered by the leader's clock.
+"""
 
 from array import array
 from collections import Counter
@@ -20,14 +23,18 @@ from pyswarm.manager.resources.domains.availability import WINDOW_STEPS
 
 #: A node's latest sample counts as current for this many steps, so that one late response leaves no gap.
 _CURRENT_STEPS = 2
-#: The numbers of a step: cores, bytes, requests per second, errors per second.
+#: How many numbers each step has: cores, bytes of memory, requests per second, and errors per second.
 _WIDTH = 4
-#: The step that is being collected must not overwrite the oldest one that is shown.
+#: The number of steps in a ring. It exceeds an hour, so that the step being collected does not overwrite the
+#: oldest step that is shown.
 _SLOTS = STEPS + 2
 
 
 class _Series:
-    """An hour of sums in 5 KB: a ring, in which a step overwrites the one from an hour ago."""
+    """The usage of one service or node over the last hour, with one sum for each sampling step.
+
+    It is a ring buffer of 5 KB, in which a new step overwrites the step from about an hour ago.
+    """
 
     __slots__ = ("_steps", "_values", "cpu_total_s")
 
@@ -49,13 +56,17 @@ class _Series:
             values[first + 3] += used.errors / duration_s
 
     def at(self, step: int) -> Iterable[float] | None:
+        """Returns the four sums of a step, or None if the ring has nothing for that step."""
         slot = step % _SLOTS
         return self._values[slot * _WIDTH : (slot + 1) * _WIDTH] if self._steps[slot] == step else None
 
 
 class Ledger:
-    """What one leader knows. Its totals count from ``first_step`` on, so that Prometheus sees a reset when the
-    leader changes, and not an hour's usage at once."""
+    """Holds the last hour's usage of all services and nodes, which one leader has collected.
+
+    The totals of CPU time count from ``first_step`` on, so that Prometheus sees a counter reset when the leader
+    changes, and not an hour's usage at once.
+    """
 
     def __init__(self, first_step: int) -> None:
         self._first_step = first_step
@@ -65,16 +76,20 @@ class Ledger:
         self._nodes: dict[str, _Series] = {}
         #: The requests of the last minutes, by the id of their service and by step.
         self._requests: dict[str, dict[int, RequestCounts]] = {}
-        #: By node: its latest step and sample.
+        #: The latest step and sample of each node, by the node's ID.
         self._latest: dict[str, tuple[int, Sample]] = {}
         self.current = Usage(services={}, nodes={})
 
     def last_step(self, node_id: str, now_step: int) -> int:
-        """The step after which a node's samples are needed."""
+        """Returns the step after which a node's samples are still needed: the latest step received from the node,
+        but at most an hour ago.
+        """
         return max(self._latest[node_id][0] if node_id in self._latest else 0, now_step - STEPS)
 
     def add(self, view: View, node_id: str, samples: Iterable[tuple[int, Sample]], now_step: int) -> None:
-        """Takes each step of a node once, and only what concerns services that exist."""
+        """Adds a node's samples to the usage of the node and of its services. Skips steps that were already added,
+        are too old or lie in the future, and the usage of services that no longer exist.
+        """
         for step, sample in samples:
             if not self.last_step(node_id, now_step) < step <= now_step:
                 continue
@@ -98,7 +113,9 @@ class Ledger:
             series.cpu_total_s += used.cpu_s
 
     def complete(self, view: View, step: int) -> None:
-        """Publishes a step, and forgets the services and nodes that were removed."""
+        """Marks a step as collected from all nodes, and recomputes the ``current`` usage. Also forgets the
+        services and nodes that were removed.
+        """
         self._complete_step = step
         self._services = {key: series for key, series in self._services.items() if key in view.services}
         self._nodes = {key: series for key, series in self._nodes.items() if key in view.nodes}
@@ -124,20 +141,24 @@ class Ledger:
         return {step: counts for step, counts in by_step.items() if step <= self._complete_step}
 
     def service_cpu_s(self, service_id: str) -> float | None:
-        """A service's processor time; None if no node has reported any of its containers."""
+        """Returns the total CPU time of a service since this ledger began, or None if no node has reported any
+        usage of the service.
+        """
         return self._services[service_id].cpu_total_s if service_id in self._services else None
 
     def node_cpu_s(self, node_id: str) -> float | None:
-        """A host's processor time; None if it has reported none."""
+        """Returns the total CPU time of a host since this ledger began, or None if the node has reported no
+        usage.
+        """
         return self._nodes[node_id].cpu_total_s if node_id in self._nodes else None
 
     def of_services(self, service_ids: Iterable[str], *, with_requests: bool) -> UsageHistory:
-        """The sum of these services over the last hour."""
+        """Returns the summed usage of these services for each step of the last hour."""
         found = [self._services[key] for key in service_ids if key in self._services]
         return self._history(found, with_requests)
 
     def of_node(self, node_id: str) -> UsageHistory:
-        """A host over the last hour."""
+        """Returns the usage of a host for each step of the last hour."""
         return self._history([self._nodes[node_id]] if node_id in self._nodes else [], with_requests=True)
 
     def _history(self, found: Collection[_Series], with_requests: bool) -> UsageHistory:
@@ -157,6 +178,9 @@ class Ledger:
 
 
 def _by_service(view: View, sample: Sample) -> Iterator[tuple[str, Used]]:
+    """Yields the sample's usage of containers and of proxied requests, each with the ID of its service. Skips
+    services that no longer exist.
+    """
     for service_id, used in sample.containers.items():
         if view.services.get(service_id) is not None:
             yield service_id, used

@@ -1,4 +1,6 @@
-"""The leader's loop that fetches the nodes' samples and clocks, and counts restarts. Nothing of it is stored."""
+"""The leader's loop that fetches the nodes' usage samples and clock times, and counts the restarts of tasks. The
+results are kept only in memory.
+"""
 
 import asyncio
 from collections import Counter
@@ -21,25 +23,33 @@ log = get_logger("usage")
 
 #: How long after the beginning of a step the nodes have their samples.
 SAMPLING_S = 1.0
-#: After an election every node has an hour to send, which must not crowd out heartbeats.
+#: How many nodes are asked at once. After an election every node has an hour of samples to send, which must not
+#: crowd out heartbeats.
 _PARALLEL_QUERIES = 16
 
 
 class UsageLoop:
-    """``run`` it while leading. On other managers it knows nothing."""
+    """Collects the nodes' usage samples into a ledger, measures their clock offsets, and counts each service's
+    restarts.
+
+    Call ``run`` while this manager leads. On other managers the loop has no data.
+    """
 
     def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
         self._store = store
         self._clock = clock
         self._queries = queries
-        #: By the id of the service, since this manager became the leader.
+        #: The number of restarted tasks since this manager became the leader, by the ID of their service.
         self.restarts: Counter[str] = Counter()
-        #: By the id of a node, its time minus this monotonic clock, which stays right if the leader's is set.
+        #: Each node's time minus this host's monotonic clock, by the node's ID. The difference stays right if the
+        #: leader's wall clock is set.
         self._node_clocks_s: dict[str, float] = {}
         self._reset()
 
     def clock_offsets_s(self) -> dict[str, float]:
-        """By how much the clock of each node that answers is ahead of this one."""
+        """Returns by how many seconds each node's clock is ahead of this manager's clock, by node ID. Nodes that
+        have not reported their time are left out.
+        """
         own_s = self._clock.now() - self._clock.monotonic()
         return {node_id: theirs_s - own_s for node_id, theirs_s in self._node_clocks_s.items()}
 
@@ -52,7 +62,7 @@ class UsageLoop:
         return int(self._clock.now() // STEP_S)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Collects usage samples and counts restarts until cancelled, and then discards the results."""
         self._reset()
         try:
             await until_first_ends(self._store.follow(self._count_restarts), self._collect_each_step())
@@ -76,7 +86,9 @@ class UsageLoop:
             await self._clock.sleep(STEP_S - (self._clock.now() - SAMPLING_S) % STEP_S)
 
     async def collect(self) -> None:
-        """Fetches the new samples of all nodes."""
+        """Fetches the new usage samples of all connected nodes into the ledger, and marks the current step as
+        complete.
+        """
         if abs(self._clock.now() - self._clock.monotonic() - self._clock_offset_s) > STEP_S / 2:
             # The clock was set, so the nodes' samples now belong to other steps.
             self._reset()

@@ -47,7 +47,11 @@ _Values = Iterator[tuple[str, float | None]]
 
 
 class UsageMetrics(Collector):
-    """Only the leader reports them, as only it has the nodes' samples, and so that sums count everything once."""
+    """A Prometheus collector for the metrics of services and nodes.
+
+    Only the leader reports the metrics, because only the leader has the nodes' samples, and so that a sum over all
+    managers counts everything once.
+    """
 
     def __init__(
         self, store: Store, raft: RaftLeadership, usage: UsageLoop, collectors: CollectorRegistry
@@ -58,14 +62,14 @@ class UsageMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[Metric]:
-        """Called by Prometheus."""
+        """Returns the metrics of all services and nodes for a scrape, or nothing if this manager does not lead."""
         if not self._raft.is_leader:
             return ()
         return *service_metrics(self._store.view, self._usage), *node_metrics(self._store.view, self._usage)
 
 
 def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
-    """The metrics of the services in ``view``."""
+    """Returns the Prometheus metrics of the services in ``view``."""
     families = _families(_SERVICE_HELP, ("service", "stack"))
     updates = GaugeMetricFamily(
         "pyswarm_service_update_state",
@@ -83,7 +87,7 @@ def service_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
 
 
 def node_metrics(view: View, usage: UsageLoop) -> Sequence[Metric]:
-    """The metrics of all nodes. Hosts may share a name, so the id is a label too."""
+    """Returns the Prometheus metrics of all nodes. Hosts may share a name, so the node's ID is a label too."""
     families = _families(_NODE_HELP, ("node", "node_id"))
     with_data = {volume.node_id for volume in stranded_volumes(view) if is_needed(view, volume)}
     for node in view.nodes.values():
@@ -120,7 +124,11 @@ def _service_values(view: View, service: Service, usage: UsageLoop) -> _Values:
 
 
 def _job_result(service: Service, tasks: Iterable[Task]) -> bool | None:
-    """False while a slot of the present run has failed and not completed since; None until there is a result."""
+    """Returns whether the present run of a job has succeeded.
+
+    The result is True once the run is complete, False while a slot has a failed task and no completed task, and
+    None otherwise.
+    """
     run = service.job_status.job_iteration.index if service.job_status is not None else 0
     present = [task for task in tasks if (task.job_iteration or 0) == run]
     complete = {task.slot_key for task in present if task.status.state is TaskState.COMPLETE}

@@ -1,4 +1,6 @@
-"""The volumes whose data may be lost: when a plan suggests that, and how a failover starts them empty. Pure."""
+"""Handles cache volumes, whose data may be discarded: when a plan suggests making a volume a cache, and how a
+failover starts a cache empty. Pure.
+"""
 
 from msgspec.structs import replace
 
@@ -19,7 +21,9 @@ from pyswarm.manager.volume_data.operations.handover import hand_over
 
 
 def may_be_cache(volume: Volume, group: Group) -> bool:
-    """Whether the user has turned its backups off, and nothing says that its data matters."""
+    """Returns whether a plan may suggest marking the volume as a cache: the user has turned its backups off, it
+    has no standby, and no database seems to keep its data there.
+    """
     if not has_own_interval(volume) or volume.settings.backup_every_s or volume.settings.standby:
         return False
     if volume.spec.image_mount is not None and database_at(volume.spec.image_mount.target):
@@ -32,8 +36,12 @@ def may_be_cache(volume: Volume, group: Group) -> bool:
 
 
 def start_empty(tx: Transaction, lost: Volume, node_id: str) -> None:
-    """Gives the slots of a lost cache to another node, where their next task makes the volume. If the former node
-    returns, it sets its data aside as after any failover."""
+    """Hands a lost cache volume over to another node without its data. The next task there creates the volume
+    empty.
+
+    If the former node returns, it sets its data aside as after any failover. Raises FailedPrecondition if the
+    volume is no longer a cache, or the node is gone or has a volume of that name.
+    """
     name = lost.spec.name
     if not lost.settings.is_cache:
         raise FailedPrecondition(f"volume {name} is no cache any more")

@@ -1,4 +1,17 @@
-"""Decides from which copies, and on which node, the volumes of a lost node continue. Pure."""
+"""Decides from which copies, and on which node, the volumes of a lost node continue. Pure.
+
+A group is the volumes and slots that must be on one node, because they share a task, a volume or a network
+namespace. The rules:
+
+- A group continues on one node, and only if each of its lost volumes has a usable copy or is a cache.
+- ``moments.py`` chooses each volume's copy. A standby can only be promoted where it is, so it decides the group's
+  node. So does a restore that has begun, and a volume of the group that is not lost.
+- If the standby's node is full or unfit, the plan names that obstacle. It does not fall back to an older backup.
+- A node is refused if it takes no new tasks, lacks room, or has other data under the name of one of the volumes.
+- Among the remaining nodes, the plan avoids a node on which a restore of these volumes has failed. It then prefers
+  the node that gets the same slot's other volumes, a node with the lost host's name, and the node with the fewest
+  volumes.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence, Set
@@ -46,13 +59,18 @@ from pyswarm.manager.volume_data.recovery.moments import Copies, CopyChooser
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
 
 _DAILY = "backup-every=1d backup-max-pause=5m"
-#: Why a node cannot run a group's services, for reasons that the scheduler does not know.
+#: Returns why a node cannot run a group's services for a reason that the scheduler does not know, or None if it
+#: can.
 Check = Callable[[Group, Node], LossObstacle | None]
 
 
 class GroupPlanner:
-    """Places groups on ``targets``, and remembers what it has placed. ``stray_ids`` are those of the volumes that
-    nodes have without the swarm using them. ``path_infos`` is what nodes have said about recorded paths."""
+    """Chooses a copy for each lost volume, and one of the ``targets`` as the new node for each group of volumes.
+
+    It remembers what it has placed, so that later groups get only the room that is left. ``stray_ids`` are the IDs
+    of the volumes that exist on nodes without the swarm using them. ``path_infos`` is what the nodes have reported
+    about recorded host paths.
+    """
 
     def __init__(
         self,
@@ -81,12 +99,14 @@ class GroupPlanner:
         restores = (op for op in view.operations.values() if op.spec.kind == records.RESTORE)
         #: The ids of volumes whose restore has failed, perhaps because of their node.
         self._failed = {each for op in restores if op.state is OperationState.FAILED for each in op.spec.volumes}
-        #: By the node that gets them.
+        #: The volumes that have been placed so far, by the ID of their new node.
         self._placed: dict[str, list[Volume]] = {}
 
     @contextmanager
     def without(self, node_id: str) -> Iterator[None]:
-        """Lets a node be lost for a while. What is placed meanwhile is forgotten afterwards."""
+        """Treats a node as lost while the context is open. Everything that was placed is forgotten when the
+        context ends.
+        """
         present_ids = self._present_ids
         self._present_ids = present_ids - {node_id}
         self.chooser.forget()
@@ -98,7 +118,9 @@ class GroupPlanner:
             self.chooser.forget()
 
     def groups_on(self, node_id: str) -> list[Group]:
-        """The groups of the node's volumes that a slot mounts, that have a copy, or that need none."""
+        """Returns the groups of the node's volumes. A volume counts only if its group has a slot that mounts it,
+        if it has a backup or standby, or if it is a cache.
+        """
         found: list[Group] = []
         seen: set[str] = set()
         for volume in self._volumes.get(node_id, ()):
@@ -115,11 +137,11 @@ class GroupPlanner:
         return volume.uid in self._backups or bool(volume.replication.any_standby_id)
 
     def lost_of(self, group: Group) -> list[Volume]:
-        """The group's volumes whose node is lost."""
+        """Returns the group's volumes whose node is down, removed or treated as lost."""
         return [volume for volume in group.volumes if volume.node_id not in self._present_ids]
 
     def copies(self, volume: Volume) -> list[RecoveryCopy]:
-        """The copy from which the volume continues, and then the older ones that can be read."""
+        """Returns the copy from which the volume would continue, followed by its older copies that can be read."""
         return self.chooser.copies(volume)
 
     def _readable(self, volume: Volume) -> list[RecoveryCopy]:
@@ -130,7 +152,9 @@ class GroupPlanner:
         ]
 
     def why_no_backup(self, volume: Volume) -> str:
-        """For a volume that has no backup among its ``copies``."""
+        """Returns a phrase that says why a volume has no backup to restore. Call it for a volume that has no
+        backup among its ``copies``.
+        """
         copies = copies_of(self._view, volume, self._backups.get(volume.uid, ()))
         if node_ids := [copy.node_id for copy in copies if copy.backup]:
             if any(node_id in self._view.nodes for node_id in node_ids):
@@ -139,7 +163,11 @@ class GroupPlanner:
         return f"it has no {'good ' if volume.uid in self._backups else ''}backup"
 
     def plan(self, group: Group, seen_at: datetime) -> GroupPlan:
-        """Continues a group from the chosen copy of each volume. Its node was running until ``seen_at``."""
+        """Returns the plan for a group: the copy of each lost volume, and either the new node or the obstacle.
+        Room on the new node is reserved for the group.
+
+        ``seen_at`` is when the lost node was last known to run. The loss of writes is counted until then.
+        """
         lost = self.lost_of(group)
         # A standby can only be promoted where it is, and a restore that has begun has its node.
         fixed = (self._receiver(volume) or self._standby_node(volume) for volume in lost)
@@ -162,16 +190,19 @@ class GroupPlanner:
         )
 
     def _fails_over(self, group: Group) -> bool:
-        """Whether the leader promotes the group's current standbys by itself."""
+        """Returns whether the leader would promote the group's current standbys without a command."""
         is_held = any(status_of(each).condition is Condition.PRIMARY_CONNECTED for each in group.volumes)
         return not is_held and not failover_obstacle(self._view, group)
 
     def _replacing(self, volume: Volume) -> Operation | None:
+        """Returns the restore or failover that is replacing the volume, or None if there is none."""
         op = running_on(self._view, volume.id)
         return op if op is not None and op.spec.kind in (records.RESTORE, failover.KIND) else None
 
     def _receiver(self, volume: Volume) -> str:
-        """The node on which an operation is replacing the volume."""
+        """Returns the ID of the node on which a running restore or failover is replacing the volume, or an empty
+        string if there is no such node.
+        """
         if (op := self._replacing(volume)) is None:
             return ""
         return next(
@@ -179,7 +210,9 @@ class GroupPlanner:
         )
 
     def _standby_node(self, volume: Volume) -> str:
-        """The node of the volume's chosen copy, unless that is a backup."""
+        """Returns the ID of the node with the standby or newer copy from which the volume would continue. Returns
+        an empty string if the volume would continue from a backup, or has no copy.
+        """
         if volume.replication.newer_node_id in self._present_ids:
             return volume.replication.newer_node_id
         copies = self.copies(volume)
@@ -211,6 +244,9 @@ class GroupPlanner:
         )
 
     def _newer_hostname(self, volume: Volume, used: RecoveryCopy) -> str:
+        """Returns the name of another host that is down and has a newer copy of the volume than the ``used`` copy,
+        or an empty string.
+        """
         for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ())):
             node = self._view.nodes.get(copy.node_id)
             if copy.at > used.at and node is not None and node.status.is_away and node.id != volume.node_id:
@@ -218,6 +254,9 @@ class GroupPlanner:
         return ""
 
     def _no_copy(self, volume: Volume, group: Group, target_id: str) -> LossObstacle:
+        """Returns the obstacle for a volume that has no usable copy, with a remedy that depends on whether its
+        host is already gone.
+        """
         view, name = self._view, volume.spec.name
         if copies := self.copies(volume):
             cause = (
@@ -255,8 +294,13 @@ class GroupPlanner:
     def target(
         self, group: Group, lost: Sequence[Volume], *, only: str = "", may_wait: bool = False
     ) -> Node | LossObstacle:
-        """The node for a group's ``lost`` volumes: that of its other volumes, or one with the lost host's name or
-        the fewest volumes. With ``may_wait``, one without room for the tasks is better than none."""
+        """Returns the node on which a group's ``lost`` volumes should continue, or the obstacle if no node can
+        take them.
+
+        The node must be that of the group's other volumes, and ``only`` if that is given. Otherwise a node with
+        the lost host's name, or with the fewest volumes, is preferred. With ``may_wait``, a node without room for
+        the tasks is returned if no other node can take the volumes.
+        """
         required = ({volume.node_id for volume in group.volumes} & self._present_ids) | ({only} - {""})
         if len(required) > 1:
             hosts = " and ".join(sorted(self._view.nodes.display_name(node_id) for node_id in required))
@@ -275,7 +319,7 @@ class GroupPlanner:
         candidates = sorted(
             (node for node in self._targets if node.id in (required or self._present_ids)),
             key=lambda node: (
-                # A host that is drained on purpose says least about what is in the way.
+                # Drained hosts come last, because their refusal tells least about what is in the way.
                 node.spec.availability is not NodeAvailability.ACTIVE,
                 any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
                 node.id not in preferred,
@@ -297,7 +341,8 @@ class GroupPlanner:
             remedy = "make room there" if required else "make room, or add a host with 'pyswarm node add'"
             return full[0][0] if may_wait else LossObstacle(cause=full[0][1], remedy=remedy)
         if refusals:
-            # A node that has not answered may be able, so the obstacle of another one may not matter.
+            # A node that has not answered may turn out to be fit, and the other nodes' obstacles would then not
+            # matter.
             return next((refusal for refusal in refusals if refusal.is_unknown), refusals[0])
         if required:
             return LossObstacle(
@@ -307,11 +352,14 @@ class GroupPlanner:
         return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
 
     def take(self, group: Group, lost: Sequence[Volume], node: Node) -> None:
-        """Counts a group on its new node."""
+        """Records that a group's lost volumes go to a node, and reserves room there for the group's tasks."""
         self.capacity.take(group, node.id)
         self._placed.setdefault(node.id, []).extend(lost)
 
     def _refusal(self, node: Node, group: Group, lost: Sequence[Volume]) -> LossObstacle | None:
+        """Returns why a node cannot take a group's lost volumes, or None if it can. Room for the tasks is not
+        checked here.
+        """
         hostname = node.description.hostname
         if node.spec.availability is not NodeAvailability.ACTIVE:
             ref = self._view.nodes.ref_of(node.id)
@@ -381,7 +429,12 @@ class GroupPlanner:
         return volume.replication.newer_node_id != node.id or any(c.service_id and c.slot for c in other.claims)
 
     def _has_stray(self, node: Node, volume: Volume) -> bool:
-        """A later epoch is the volume itself, and a restore renames data that was given up."""
+        """Returns whether the node has a volume of the same name that the swarm does not use, and that is in the
+        way.
+
+        A newer copy of the volume itself is not in the way. Nor is data that a user has given up, if the volume is
+        restored from a backup, because the restore renames that data.
+        """
         name = volume.spec.name
         if volume_id(node.id, name) not in self._stray_ids or volume.replication.newer_node_id == node.id:
             return False
@@ -389,7 +442,9 @@ class GroupPlanner:
         return not (is_restored and given_up_on(self._view, node.id, name))
 
     def _name_in_use(self, node: Node, name: str) -> LossObstacle:
-        """No recovery overwrites or deletes a volume, whatever it has."""
+        """Returns the obstacle that the node already has a volume of this name. A recovery never overwrites or
+        deletes a volume.
+        """
         hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
         is_placed = any(each.spec.name == name for each in self._placed.get(node.id, ()))
         if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
@@ -402,7 +457,11 @@ class GroupPlanner:
         )
 
     def _lack_of_space(self, node: Node, lost: Sequence[Volume]) -> LossObstacle | None:
-        """Only volumes with a size are counted. A standby has its space already."""
+        """Returns the obstacle if a node lacks the disk space or the file system for the lost volumes and the
+        volumes already placed on it, and None otherwise.
+
+        Only volumes with a size are counted. A volume whose standby is on the node has its space already.
+        """
         space, hostname = node.description.volume_space, node.description.hostname
         new = Counter[str]()
         for volume in (*lost, *self._placed.get(node.id, ())):
@@ -424,7 +483,9 @@ class GroupPlanner:
 
 
 def _target_of(path: str, group: Group) -> str:
-    """Where one of the group's services mounts the path; empty if none does."""
+    """Returns the path in the container at which one of the group's services mounts a host path, or an empty
+    string if no service does.
+    """
     specs = (service.spec.task_template.container_spec for service in group.services.values())
     return next((mount.target for spec in specs for mount in spec.mounts if source_of(mount) == path), "")
 

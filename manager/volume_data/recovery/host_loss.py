@@ -1,7 +1,17 @@
 """Plans the loss of a host: what continues by itself, what continues from a copy, and what cannot. Pure.
 
-It goes in the order of a real loss. The scheduler first places the tasks without data, and a failover then gives
-the groups what is left. Each host is planned by itself, as if no other one were lost after it.
+The rules:
+
+- Each host is planned by itself, as if no other host were lost after it.
+- The plan follows the order of a real loss. The scheduler first places the tasks without data. The groups of
+  volumes then get the room that is left (``group_plans.py``), beginning with groups that have a standby. Services
+  that stay on the host only for their ports come last.
+- A service with volumes continues by itself only if they all fail over automatically, to current synchronous
+  standbys. Otherwise it needs ``node failover``.
+- A service cannot continue if a volume has no usable copy, or if no other host has room and the image, paths and
+  devices that the service needs.
+- Global services, and services with ``--volume-placement free``, do not take their data along.
+- If the loss costs the managers' quorum, nothing moves. Only the tasks on other hosts go on.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -36,7 +46,10 @@ from pyswarm.manager.volume_data.recovery.group_plans import GroupPlanner
 
 
 class HostLossFacts(NamedTuple):
-    """What the store does not have. Whatever is not mentioned is taken to be in order."""
+    """The inputs of a plan for the loss of a host that are not in the store, gathered from the nodes and DNS.
+
+    Whatever is not mentioned is taken to be in order, except in ``path_infos``.
+    """
 
     #: By a node's id, the sources of bind mounts and the devices that it lacks.
     missing_paths: Mapping[str, frozenset[str]] = {}
@@ -56,14 +69,16 @@ class HostLossFacts(NamedTuple):
 
 
 def bind_sources(service: Service) -> list[str]:
-    """The sources of bind mounts that a host needs for the service's tasks."""
+    """Returns the sources of the service's bind mounts that must already exist on a host. Paths that the swarm
+    moves as volumes, or that the engine creates, are left out.
+    """
     return [
         m.source for m in unrecorded_binds(service) if not (m.bind_options and m.bind_options.create_mountpoint)
     ]
 
 
 def devices(service: Service) -> list[str]:
-    """The devices without which an engine does not start the service's tasks."""
+    """Returns the paths of the devices that a host must have to start the service's tasks."""
     options = service.spec.task_template.pyswarm
     rates = (
         *options.device_read_bps,
@@ -77,7 +92,9 @@ def devices(service: Service) -> list[str]:
 
 
 class LossPlanner:
-    """Plans for any number of hosts from one state of the swarm, which must not change meanwhile."""
+    """Makes the plans for the loss of any number of hosts, one host at a time. The ``view`` of the swarm must not
+    change while the planner is in use.
+    """
 
     def __init__(
         self,
@@ -102,7 +119,8 @@ class LossPlanner:
         self._lost_id = ""
         self._holders = holders(self._nodes.values())
         self._has_store = bool(stores_of(view).stores)
-        #: By the stack and name of a service. Users who are limited to a stack must not learn of others.
+        #: The names of the services that depend on a service, by its stack and name. Only dependents in the same
+        #: stack count, as users who are limited to a stack must not learn of other stacks.
         self._dependents: dict[tuple[str, str], list[str]] = {}
         for service in view.services.values():
             for dependency in service.spec.pyswarm.depends_on if service.stopped is None else ():
@@ -111,7 +129,9 @@ class LossPlanner:
                     self._dependents.setdefault(key, []).append(service.spec.name)
 
     def plan(self, node_id: str) -> HostLossPlan:
-        """The plan for a node of the swarm, or for one that was removed while it had volumes."""
+        """Returns the plan for the loss of a node: what becomes of the quorum, and of the node's services, volumes
+        and domains. The node may also have been removed while it had volumes.
+        """
         self._lost_id, node = node_id, self._nodes.get(node_id)
         quorum = self._quorum()
         with self._planner.without(node_id):
@@ -143,8 +163,9 @@ class LossPlanner:
         )
 
     def _plan_port_host(self, group: Group, others: Sequence[Group], plans: Sequence[GroupPlan]) -> GroupPlan:
-        """Plans for a group that has no volumes, and stays on the host for its ports. ``plans`` are those of the
-        ``others``."""
+        """Returns the plan for a group that has no volumes, and that stays on the lost host only for its ports.
+        ``plans`` are the plans that were already made for the ``others``.
+        """
         placed = [(other, plan.node_id) for other, plan in zip(others, plans, strict=True)]
         capacity, service_ids = self._planner.capacity, tuple(group.services)
         target = new_port_host(self._view, group, self._lost_id, capacity, placed, self._unfit_for_group)
@@ -154,19 +175,24 @@ class LossPlanner:
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
     def _moves(self, group: Group) -> bool:
-        """Returns whether a failover has to move the group. Global services and those that are placed freely do
-        not take their data along, and no service needs the data that an earlier failover has left behind."""
+        """Returns whether a failover has to move the group.
+
+        Global services and services with ``--volume-placement free`` do not take their data along, and no service
+        needs the data that an earlier failover has left behind.
+        """
         if all(map(is_unsent, group.volumes)):
             return False
         return bool(group.slots) or not any(list(left_behind(self._view, each)) for each in group.volumes)
 
     def _seen_at(self, node: Node | None, group: Group) -> datetime:
+        """Returns when the lost node was last known to run, which is now for a node that is up."""
         if node is not None:
             return down_since(self._view, node) if node.status.is_away else self._now
         removed = group.volumes[0].removed_node
         return removed.last_seen_at if removed is not None else self._now
 
     def _quorum(self) -> LossObstacle | None:
+        """Returns the obstacle if the loss of the node would cost the managers' quorum, and None otherwise."""
         managers = {node.id: node for node in self._view.nodes.managers()}
         away = {each for each in managers if each in self._facts.unreachable or is_gone(self._view, each)}
         left = len(managers.keys() - away - {self._lost_id})
@@ -195,7 +221,9 @@ class LossPlanner:
         return LossObstacle(cause=cause, remedy=f"run {quoted_command('pyswarm node promote', *workers[:needed])}")
 
     def _without_quorum(self, plan: ServicePlan, quorum: LossObstacle) -> ServicePlan:
-        """Tasks on other hosts go on without managers, but none is replaced."""
+        """Returns a service's plan changed for a loss of the quorum. Without a quorum no task is replaced, so the
+        service is blocked unless it has no volumes on the lost host and runs on other hosts too.
+        """
         if plan.outcome is LossOutcome.BLOCKED:
             return plan
         goes_on = plan.outcome is LossOutcome.CONTINUES and not plan.volumes and self._elsewhere(plan.service_id)
@@ -205,7 +233,7 @@ class LossPlanner:
         )
 
     def _elsewhere(self, service_id: str) -> list[str]:
-        """The other hosts on which the service runs."""
+        """Returns the node ID of each serving task of the service on a node that would remain."""
         tasks = (task for task in self._view.tasks.by_service(service_id) if task.is_serving)
         return [task.node_id for task in tasks if self._remains(task.node_id)]
 
@@ -213,7 +241,9 @@ class LossPlanner:
         return node_id != self._lost_id and not is_gone(self._view, node_id)
 
     def _stateless(self, with_data: set[tuple[str, int]]) -> list[ServicePlan]:
-        """The services whose tasks leave the host without data."""
+        """Returns the plans for the services whose tasks would leave the lost host without taking data along. The
+        slots in ``with_data`` are left out.
+        """
         slots = {
             (task.service_id, task.slot)
             for task in self._view.tasks.by_node(self._lost_id)
@@ -238,11 +268,16 @@ class LossPlanner:
         return [self._moved(self._view.services.find(key), each) for key, each in placements.items()]
 
     def _wanted(self, service_id: str, slot: int) -> list[Task]:
-        """A lost task is replaced whatever the restart policy says, but one that has ended for good is not."""
+        """Returns the slot's tasks that should run and have not completed. Only such a task is replaced when its
+        host is lost, and that happens whatever the restart policy says.
+        """
         tasks = self._view.tasks.by_slot(service_id, slot)
         return [task for task in tasks if task.is_wanted and task.status.state is not TaskState.COMPLETE]
 
     def _moved(self, service: Service, placements: Sequence[TaskPlacement]) -> ServicePlan:
+        """Returns the plan for a service without data to move, from the scheduler's placements of its lost
+        tasks.
+        """
         targets = [self._target(service, placement) for placement in placements]
         node_ids = [each for each in targets if isinstance(each, str)]
         problem = next((each for each in targets if isinstance(each, LossObstacle)), None)
@@ -260,7 +295,9 @@ class LossPlanner:
         )
 
     def _tried_on(self, service: Service) -> list[str]:
-        """The other hosts that have taken a task. It may fail there for as long as its database is down."""
+        """Returns the IDs of the remaining nodes that have accepted a task of the service. The task need not run,
+        as it may fail there for as long as its database is down.
+        """
         tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
         return [t.node_id for t in tasks if self._remains(t.node_id) and (t.is_placed or not t.status.err)]
 
@@ -272,6 +309,9 @@ class LossPlanner:
         return self._no_host(service, "it runs on no other host")
 
     def _target(self, service: Service, placement: TaskPlacement) -> str | LossObstacle:
+        """Returns the ID of the node on which a lost task would end up running, or the obstacle if it would run
+        nowhere.
+        """
         if not placement.node_id:
             return self._no_host(service, placement.err)
         if (problem := self._unfit(service, placement.node_id)) is None:
@@ -282,6 +322,9 @@ class LossPlanner:
         return next((each for each in able if self._planner.capacity.fits(placement.task, each)), problem)
 
     def _no_host(self, service: Service, cause: str) -> LossObstacle:
+        """Returns the obstacle for a service that no other host would run, with the most specific cause and remedy
+        that can be found.
+        """
         others = [node for node in self._nodes.values() if self._remains(node.id)]
         if not others:
             return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
@@ -305,7 +348,9 @@ class LossPlanner:
         )
 
     def _unfit(self, service: Service, node_id: str) -> LossObstacle | None:
-        """Why a task would fail on a node that the scheduler accepts."""
+        """Returns why the service's task would fail on a node that the scheduler accepts: its image is lost, or
+        the node lacks a path or device. Returns None if the task would start.
+        """
         if self._loses_image(service) and not self._is_stored(service):
             image = service.spec.image
             remedy = f"run {quoted_command('pyswarm image push', image)}"
@@ -324,12 +369,21 @@ class LossPlanner:
         return None
 
     def _is_stored(self, service: Service) -> bool:
-        """Only what was seen is promised. After a loss a store is tried anyway, as the leader may be new."""
+        """Returns whether the plan may count on an S3 store for the service's image.
+
+        While the host is up, the image must have been seen in a store. After the host is lost, any store counts,
+        because a new leader may not have seen the image yet.
+        """
         is_seen = service.spec.pyswarm.image_key in self._facts.stored_images
         return self._has_store and (is_seen or is_gone(self._view, self._lost_id))
 
     def _loses_image(self, service: Service) -> bool:
-        """Any one host that has an image passes it on. One that no node has reported yet is no obstacle."""
+        """Returns whether the service's image is from no registry, and none of the nodes that have it would
+        remain.
+
+        One remaining node is enough, as it passes the image on. An image that no node has reported yet does not
+        count as lost.
+        """
         found = self._holders.get(service.spec.pyswarm.image_key) if is_local(service.spec) else None
         return found is not None and not any(map(self._remains, found))
 
@@ -341,7 +395,9 @@ class LossPlanner:
         return not any(self._wanted(*slot) for slot in group.slots if slot.service_id == service.id)
 
     def _stateful(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
-        """The services of the groups. One with a volume for each slot is in several."""
+        """Yields a plan for each service of the groups, derived from the groups' plans. A service with a volume
+        for each slot is in several groups.
+        """
         parts: dict[str, list[tuple[Group, GroupPlan]]] = {}
         for group, plan in zip(groups, planned, strict=True):
             claimed = {claim.service_id for volume in group.volumes for claim in volume.claims}
@@ -364,6 +420,9 @@ class LossPlanner:
             )
 
     def _notes(self, plan: ServicePlan, outcomes: Mapping[str, LossOutcome]) -> Iterator[str]:
+        """Yields the remarks for a service's plan, such as data that stays behind, ports that move, or the
+        services that need a blocked service.
+        """
         service = self._view.services.find(plan.service_id)
         template = service.spec.task_template
         if plan.outcome is LossOutcome.BLOCKED:
@@ -393,7 +452,9 @@ class LossPlanner:
 
 
 def _port_notes(service: Service, hostname: str) -> Iterator[str]:
-    """Yields what becomes of the ports that answer only on the host of the service's task."""
+    """Yields remarks on the ports that answer only on the host of the service's task, and so change their address
+    when the task moves.
+    """
     on_loopback, others = [], []
     for port in service.endpoint.ports:
         if port.publish_mode != "host" or not port.published_port:

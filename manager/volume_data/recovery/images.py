@@ -1,7 +1,7 @@
-"""Keeps the images that no registry has in S3 stores, and gets them back when no node has them any more.
+"""Saves the images that no registry has to S3 stores, and loads them back when no node has them any more.
 
-They share one restic repository, which only managers use. Each snapshot is tagged with the key of its image, and
-has the files that ``docker load`` reads.
+The images of a store share one restic repository, which only managers use. Each snapshot is tagged with the key of
+its image, and has the files that ``docker load`` reads.
 """
 
 import json
@@ -44,7 +44,9 @@ class _Snapshot(msgspec.Struct):
 
 
 class StoredImages:
-    """Only the leader saves; any manager loads."""
+    """Saves the services' images that come from no registry to S3 stores, and loads them back. Only the leader
+    saves, and any manager may load.
+    """
 
     def __init__(
         self,
@@ -65,13 +67,19 @@ class StoredImages:
         self._known_until_s: dict[tuple[BackupStore, str], float] = {}
 
     def known_keys(self) -> frozenset[str]:
-        """The keys of the images that this manager has seen in one of the present stores."""
+        """Returns the keys of the images that this manager has seen in one of the swarm's present backup
+        stores.
+        """
         stores = stores_of(self._store.view).stores
         return frozenset(key for store, key in self._known_until_s if store in stores)
 
     async def save(self, store: BackupStore) -> None:
-        """Adds the services' images that the store lacks, and removes old ones that none needs. If one cannot be
-        saved, raises its error after the others are."""
+        """Saves the services' images that come from no registry and that the store lacks, and removes old images
+        that no service needs.
+
+        Does nothing if the store was lately seen to have all these images. If an image cannot be saved, the other
+        images are still saved, and FailedPrecondition is raised afterwards.
+        """
         services = list(self._store.view.services.values())
         wanted = local_images([service.spec for service in services])
         now_s = self._clock.monotonic()
@@ -92,7 +100,7 @@ class StoredImages:
         oldest = await self._buckets.run(store, lambda bucket: kept_since(bucket, recovery_key, now))
         outdated = [found.id for key, found in snapshots.items() if key not in needed and found.time < oldest]
         if outdated or wanted.keys() - snapshots.keys():
-            # Only the leader writes here, so a lock is that of a former one.
+            # Only the leader writes to this repository, so any lock was left by a former leader.
             await _run(repository, "unlock", "--remove-all")
         failures = []
         for key, name in wanted.items():
@@ -116,8 +124,12 @@ class StoredImages:
             await _run(repository, "backup", "--host=pyswarm", f"--tag={key}", f"--tag={name}", ".", cwd=directory)
 
     async def load(self, key: str) -> CachedImage | None:
-        """Brings an image into the layer cache from the first store that has it. If none has, raises the error of
-        one that could not be read."""
+        """Loads an image into the layer cache from the first backup store that has it, and returns the cached
+        image.
+
+        Returns None if no store has the image. If the image was not found and a store could not be read, raises
+        that store's error.
+        """
         failure = None
         for store in stores_of(self._store.view).stores:
             try:
@@ -156,7 +168,7 @@ class StoredImages:
 
 
 def local_images(specs: Collection[ServiceSpec]) -> dict[str, str]:
-    """The names of the images that came from a node and not from a registry, by key."""
+    """Returns the names of the specs' images that came from a node and not from a registry, by image key."""
     return {spec.pyswarm.image_key: with_tag(spec.image) for spec in filter(is_local, specs)}
 
 
@@ -165,13 +177,13 @@ def _file_name(digest: str) -> str:
 
 
 async def _snapshots(repository: ServedRepository) -> dict[str, _Snapshot]:
-    """The snapshots by the keys of their images."""
+    """Returns the repository's snapshots, by the keys of their images."""
     listed = await _run(repository, "snapshots", "--no-lock", "--json")
     return {found.tags[0]: found for found in msgspec.json.decode(listed, type=list[_Snapshot]) if found.tags}
 
 
 def _restic(repository: ServedRepository) -> Restic:
-    # One thread, as the manager runs beside it.
+    # restic gets one thread, as the manager runs beside it.
     return Restic(require_program("restic"), ISOLATED, ["--no-cache"], {**repository.env, "GOMAXPROCS": "1"})
 
 

@@ -26,21 +26,26 @@ _OTHER_STACK = LossObstacle(cause="it shares a volume with another stack", remed
 
 
 class Advice(NamedTuple):
-    """What to do if a host that is down is gone for good. Without ``commands``, no copy can replace its data."""
+    """The advice for a host that is down and gone for good: a phrase, and the commands that it refers to.
+
+    ``advice_for`` gives no ``commands`` if no copy can replace the host's data.
+    """
 
     text: str
     commands: tuple[str, ...]
 
     @property
     def sentence(self) -> str:
-        """With the commands, and without a full stop."""
+        """The advice as a sentence that includes its commands, without a final full stop."""
         if not self.commands:
             return f"Without it, {self.text}"
         return f"Only if it is gone for good, {self.text}: run {', '.join(map(in_quotes, self.commands))}"
 
 
 def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
-    """The plan without the services, volumes and domains that ``view`` does not have."""
+    """Returns the plan without the services, volumes and domains that ``view`` does not have, for a user who is
+    limited to some stacks.
+    """
     groups, shared = [], set[str]()
     for group in plan.groups:
         own = tuple(each for each in group.service_ids if each in view.services)
@@ -66,12 +71,15 @@ def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
 
 
 def described(view: View, plan: HostLossPlan) -> HostLossPlan:
-    """The plan with its ``summary`` and ``token``, and the ``text`` of each service."""
+    """Returns the plan with its ``summary``, its ``token`` and the ``text`` of each service filled in."""
     services = tuple(replace(each, text=_service_text(plan, each)) for each in plan.services)
     return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))
 
 
 def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
+    """Returns the text that follows a service's name in the plan: where the service continues and what it loses,
+    or why it cannot continue.
+    """
     problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
     if service.outcome is LossOutcome.FAILOVER and not service.volumes:
         text = f"{'is stopped, and next starts' if service.is_idle else 'continues'} on {hosts} after a failover"
@@ -103,7 +111,9 @@ def _caches(volumes: Iterable[VolumePlan]) -> str:
 
 
 def _moments(groups: Iterable[GroupPlan]) -> list[str]:
-    """Says where copies do not fit together, and what the alternative loses."""
+    """Returns phrases that name the volumes whose copies are from different moments, and say what ``--consistent``
+    would lose instead. Returns an empty list if all copies fit together.
+    """
     volumes = [each for group in groups if group.problem is None for each in group.volumes]
     if not (mixed := abridged([each.name for each in volumes if each.is_mixed], _MAX_NAMED)):
         return []
@@ -119,13 +129,17 @@ def _moments(groups: Iterable[GroupPlan]) -> list[str]:
 
 
 def _mixed(plans: Sequence[HostLossPlan]) -> str:
-    """A further sentence for a summary."""
+    """Returns a sentence, with a leading space, about the copies in these plans that are from different moments.
+    Returns an empty string if there are none.
+    """
     text = "; ".join(_moments(group for plan in plans for group in plan.groups))
     return f" {text[0].upper()}{text[1:]}." if text else ""
 
 
 def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
-    """Waiting for these hosts would lose less."""
+    """Returns a phrase for each volume of which a host that is down has a newer copy. Waiting for that host would
+    lose fewer writes.
+    """
     volumes = [each for group in groups if group.problem is None for each in group.volumes if each.newer_hostname]
     return [f"{each.newer_hostname} is down with a newer copy of {each.name}" for each in volumes[:_MAX_NAMED]]
 
@@ -135,7 +149,9 @@ def _explained(problem: LossObstacle) -> str:
 
 
 def _loss(volume: VolumePlan) -> str:
-    """Rounded up, as it is a promise."""
+    """Returns a phrase for how much of a volume's writes a failover loses, as a span of time. The time is rounded
+    up, because it is promised as an upper bound.
+    """
     unit, unit_s = next(
         (unit, unit_s)
         for unit, unit_s, below in (
@@ -152,7 +168,11 @@ def _loss(volume: VolumePlan) -> str:
 
 
 def _if_cut_off(volume: VolumePlan) -> str:
-    """The loss is counted until the last heartbeat, but the host's tasks may have run on."""
+    """Returns a phrase that warns of the further writes that are lost if the host is only cut off and still
+    running. The plan counts the loss only until the host's last heartbeat.
+
+    Returns an empty string for a volume whose copy has no time.
+    """
     if volume.copied_at is None:
         return ""
     seen_at = volume.copied_at + timedelta(seconds=volume.loss_s)
@@ -160,7 +180,9 @@ def _if_cut_off(volume: VolumePlan) -> str:
 
 
 def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
-    """The volume that loses most, among the groups that continue."""
+    """Returns the plan of the volume that would lose the longest span of writes, among the groups that can
+    continue. Returns None if all these volumes have current standbys or are caches.
+    """
     volumes = (volume for group in groups if group.problem is None for volume in group.volumes)
     older = (each for each in volumes if not (each.is_current or each.is_cache))
     return max(older, key=lambda each: each.loss_s, default=None)
@@ -172,6 +194,7 @@ def _with_data(plans: Sequence[HostLossPlan]) -> str:
 
 
 def _at_stake(plans: Sequence[HostLossPlan]) -> str:
+    """Returns a list in words of what would not continue in these plans: the quorum, services and domains."""
     quorum = ["the managers' quorum"] if any(plan.quorum for plan in plans) else []
     names = sorted({each.name for plan in plans for each in plan.blocked})
     domains = sorted(name for plan in plans for name in plan.domains)
@@ -179,7 +202,9 @@ def _at_stake(plans: Sequence[HostLossPlan]) -> str:
 
 
 def _shortfall(plan: HostLossPlan) -> str:
-    """What a failover would leave undone, although every service continues."""
+    """Returns a phrase for what would still be lacking although every service continues: services with fewer
+    tasks, and volumes that stay behind. Returns an empty string if nothing would.
+    """
     fewer = [each.name for each in plan.services if each.problem is not None]
     unused = [volume.name for group in plan.groups if group.problem is not None for volume in group.volumes]
     parts = [f"{abridged(fewer, _MAX_NAMED)} would have fewer tasks"] if fewer else []
@@ -198,14 +223,20 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
 
 
 def _waiting(plans: Sequence[HostLossPlan]) -> str:
-    """Names the services whose data is on hosts that are down. The next host may have its last copy."""
+    """Returns a sentence that names the services that wait for data on hosts that are down, or an empty string if
+    no service does.
+
+    The summary must not promise anything then, as the next host to fail may have the last copy of that data.
+    """
     down = (each for plan in plans if plan.is_down for each in plan.services if not each.is_idle)
     names = sorted({each.name for each in down if each.volumes and each.outcome is not LossOutcome.CONTINUES})
     return f"Data of {abridged(names, _MAX_NAMED)} is on a host that is down: recover that first." if names else ""
 
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
-    """One line about the loss of any one of the hosts that are up; empty without any."""
+    """Returns one line that says whether the swarm could lose any one of the hosts that are up, and at what cost.
+    Returns an empty string if there are no plans.
+    """
     up = [plan for plan in plans if not plan.is_down]
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
     if not fatal:
@@ -220,7 +251,9 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
-    """The advice for a host that is down; None if nothing waits for it."""
+    """Returns the advice for a host that is down, in case it is gone for good: what a failover would continue and
+    lose, and the commands. Returns None if nothing waits for the host.
+    """
     ref = view.nodes.ref_of(plan.node_id)
     rest = (
         [f"{abridged([each.name for each in plan.blocked], _MAX_NAMED)} cannot continue"] if plan.blocked else []
@@ -249,7 +282,9 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
 
 
 def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
-    """The advice for a service that waits for the host; empty if it does not."""
+    """Returns the advice for a service that waits for a host that is down, or an empty string if the service does
+    not wait for that host.
+    """
     own = next((each for each in plan.services if each.service_id == service_id), None)
     if not plan.is_down or own is None or own.outcome is LossOutcome.CONTINUES:
         return ""
@@ -261,7 +296,11 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
 
 
 def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
-    """The commands of release 0.3. A recovery is refused while a standby is left."""
+    """Returns the commands that replace ``node failover`` while a manager still runs release 0.3.
+
+    These are ``volume failover`` for the groups that have standbys, or else ``backup recover``, which is refused
+    while a standby is left.
+    """
     standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
     failovers = tuple(
         command_line("pyswarm volume failover", on_host(ref, each.name)) for each in standbys[:_MAX_NAMED]

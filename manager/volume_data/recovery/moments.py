@@ -1,8 +1,11 @@
 """Chooses the copies from which the volumes that one task writes continue together. Pure.
 
-A database does not start from a data directory and a log of different moments. So such volumes continue from their
-newest common backup set, or from standbys that were copied together. But a set must not discard a newer standby
-unless the user asks for that.
+A database does not start from a data directory and a log of different moments. The rules for such volumes:
+
+- If their newest copies show one moment, the volumes continue from those copies.
+- Otherwise they continue from a common backup set, or from standbys that were copied together. The choice that
+  covers the most volumes wins, and then the newest.
+- That choice must not discard a newer standby, unless the user asks for it with ``--consistent``.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
@@ -21,22 +24,32 @@ Copies = dict[str, RecoveryCopy]
 
 
 class CopyChoice(NamedTuple):
-    """``consistent`` has the copies of one moment that were passed over for a newer standby."""
+    """The copies chosen for volumes that one task writes together.
+
+    A volume that is not in ``copies`` continues from its newest copy. ``consistent`` has the copies of one moment
+    that were passed over for a newer standby.
+    """
 
     copies: Copies
     consistent: Copies
 
 
 def is_one_moment(copies: Collection[RecoveryCopy]) -> bool:
-    """Whether copies of different volumes show the same moment."""
+    """Returns whether copies of different volumes show the same moment: they are backups of one set, or standbys
+    with the same time.
+    """
     if backups := [copy.backup for copy in copies if copy.backup is not None]:
         return len(copies) == 1 or (len(backups) == len(copies) and sets.is_one_set(backups))
     return len({copy.at for copy in copies}) <= 1
 
 
 class CopyChooser:
-    """``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``,
-    copies of one moment go before newer standbys."""
+    """Chooses the copy from which each lost volume continues, so that volumes that one task writes continue from
+    the same moment where possible.
+
+    ``readable`` returns the good copies of a volume that can be read, newest first. With ``is_consistent``, copies
+    of one moment are preferred even to newer standbys.
+    """
 
     def __init__(
         self, view: View, readable: Callable[[Volume], list[RecoveryCopy]], *, is_consistent: bool
@@ -47,21 +60,26 @@ class CopyChooser:
         self._choices: dict[str, CopyChoice] = {}
 
     def forget(self) -> None:
-        """For when other copies are readable."""
+        """Forgets the cached choices. Call it when the set of readable copies has changed."""
         self._choices = {}
 
     def copies(self, volume: Volume) -> list[RecoveryCopy]:
-        """The copy from which the volume continues, and then the older ones."""
+        """Returns the copy from which the volume would continue, followed by its older readable copies."""
         copies, chosen = self._readable(volume), self._choice(volume).copies.get(volume.id)
         return copies if chosen is None else copies[copies.index(chosen) :]
 
     def consistent_copy(self, volume: Volume) -> RecoveryCopy | None:
-        """The copy that ``is_consistent`` would choose, if that made a difference for the volume's task."""
+        """Returns the copy of the volume that ``is_consistent`` would choose, or None if that option would change
+        nothing for the volumes of its task.
+        """
         return self._choice(volume).consistent.get(volume.id)
 
     def is_mixed(self, volume: Volume, used: Mapping[str, RecoveryCopy]) -> bool:
-        """Whether a task writes it together with a volume that continues from another moment. ``used`` has the
-        copies that a plan takes in place of the chosen ones."""
+        """Returns whether the volume and the volumes that a task writes together with it would continue from
+        different moments.
+
+        ``used`` has the copies that a plan takes in place of the chosen copies, by volume ID.
+        """
         beside = [each for each in self._together[volume.id] if each.node_id == volume.node_id]
         found = {each.id: used.get(each.id) or next(iter(self.copies(each)), None) for each in beside}
         # A promoted standby may have been written to since any backup.
@@ -98,7 +116,9 @@ class CopyChooser:
         return CopyChoice({}, best) if discards_standby and not self._is_consistent else CopyChoice(best, {})
 
     def _is_member(self, volume: Volume, copies: Sequence[RecoveryCopy]) -> bool:
-        """The last set of a volume that belongs to none any more must not hold the others back."""
+        """Returns whether the volume still takes part in backup sets. If it does not, its last set is ignored, so
+        that this old set does not hold the other volumes back.
+        """
         return sets.can_join(self._view, volume, [copy.backup for copy in copies if copy.backup is not None])
 
 
@@ -107,7 +127,9 @@ def _rank(moment: Copies) -> tuple[int, list[datetime]]:
 
 
 def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copies]:
-    """They can be promoted together only on one node."""
+    """Returns the sets of two or more standbys that were copied at the same time and are on the same node.
+    Standbys can be promoted together only on one node.
+    """
     moments: dict[tuple[datetime, str], Copies] = {}
     for volume_id, found in copies.items():
         for copy in (copy for copy in found if copy.backup is None):
@@ -116,6 +138,9 @@ def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copie
 
 
 def _backup_sets(members: Sequence[Volume], copies: Mapping[str, Sequence[RecoveryCopy]]) -> Iterator[Copies]:
+    """Yields each backup set that has readable backups of two or more of the ``members``, as copies by volume
+    ID.
+    """
     backups = [(volume.id, copy, copy.backup) for volume in members for copy in copies[volume.id] if copy.backup]
     # Of two copies of one backup, the first counts.
     by_key = {sets.key_of(backup): (volume_id, copy) for volume_id, copy, backup in reversed(backups)}

@@ -1,8 +1,12 @@
-"""Carries out the confirmed plan for a lost node. Its parts are restores and failovers of volumes. Pure.
+"""Carries out the confirmed plan for a lost node as an operation, whose parts are restores and failovers of
+volumes. Pure.
 
-Groups do not wait for each other. Within one, the backups are restored first, one after the other. Then the caches
-start empty, and the standbys are promoted together. A part that has completed stays so, and a repetition does
-the rest.
+- Groups of volumes do not wait for each other, except that only ``MAX_RESTORES`` restores run at once.
+- Within a group, the backups are restored first, one after the other. Then the caches start empty, and the
+  standbys are promoted together.
+- If the lost node returns before any volume of a group has moved, the group stays on that node.
+- If a group's new node is lost too, the group is given up, because the user must confirm another copy.
+- A part that has completed is never undone. Running the failover again does the rest.
 """
 
 import hashlib
@@ -32,20 +36,21 @@ from pyswarm.manager.volume_data.recovery.caches import start_empty
 
 KIND = "node-failover"
 _STEP = "continuing on other nodes"
-#: More would only share the disks and links, and keep every service down for longer.
+#: How many restores run at once. More would only share the disks and links, and keep every service down for
+#: longer.
 MAX_RESTORES = 4
 _MAX_NAMED = 5
 
 
 class _Group(msgspec.Struct, frozen=True, kw_only=True):
     plan: GroupPlan
-    #: The id of the operation that was begun last for it.
+    #: The ID of the restore or failover that was begun last for the group.
     part_id: str = ""
 
 
 class _State(msgspec.Struct, frozen=True, kw_only=True):
     node_id: str
-    #: Those that have neither moved nor failed yet.
+    #: The groups that have neither moved nor failed yet.
     groups: tuple[_Group, ...]
     #: The services that continue without any data of the node.
     stateless_ids: tuple[str, ...]
@@ -54,8 +59,11 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def token_of(plan: HostLossPlan) -> str:
-    """Stands for what a user confirms: which copy replaces each volume, and where. The volumes of a node that is
-    down do not change, so the copy says how much is lost."""
+    """Returns a short hash of what a user confirms in a plan: which copy replaces each volume, and on which node.
+
+    The hash needs no amount of lost writes. The volumes of a node that is down do not change, so the copy decides
+    how much is lost.
+    """
     moves = sorted(
         (volume.volume_id, volume.source, volume.backup_id, group.node_id, volume.is_current)
         for group in plan.groups
@@ -70,15 +78,18 @@ def token_of(plan: HostLossPlan) -> str:
 
 
 def running_for(view: View, node_id: str) -> Operation | None:
-    """The node's failover, if one is in progress."""
+    """Returns the node's failover operation if one is in progress, and None otherwise."""
     op = steps.running_on(view, node_id)
     return op if op is not None and op.spec.kind == KIND and op.state is OperationState.RUNNING else None
 
 
 def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
-    """Stores the operation, or returns the one that is in progress unless the confirmed plan does more. Raises
-    FailedPrecondition if the node is up or a manager is too old, and UpdateOutOfSequence if the ``token`` is that
-    of another plan."""
+    """Stores and returns the operation that fails a node over by ``plan``. If a failover of the node is in
+    progress, returns that operation instead, unless the confirmed plan does more.
+
+    Raises FailedPrecondition if the node is up or a manager is too old, and UpdateOutOfSequence if ``token``
+    belongs to another plan.
+    """
     running = running_for(tx.view, plan.node_id)
     if running is not None and not (token == token_of(plan) and _does_more(tx.view, plan, running)):
         return running
@@ -119,8 +130,9 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
 
 
 def _does_more(view: View, plan: HostLossPlan, running: Operation) -> bool:
-    """Whether the plan moves a volume that the running failover has given up, or cannot move any more, or
-    gives a service another port host."""
+    """Returns whether a new plan does more than the running failover: it moves a volume that the running failover
+    has given up or can no longer move, or it moves a service that stays on the host for its ports.
+    """
     groups = (group.plan for group in steps.data_of(running, _State).groups)
     covered = {each.volume_id for group in groups if not is_gone(view, group.node_id) for each in group.volumes}
     planned = {each.volume_id for group in plan.groups if group.problem is None for each in group.volumes}
@@ -129,8 +141,11 @@ def _does_more(view: View, plan: HostLossPlan, running: Operation) -> bool:
 
 
 def _service_names(view: View, plan: HostLossPlan) -> list[str]:
-    """The services that have to run afterwards, which are the operation's result. Those that an earlier failover
-    has moved are in no plan any more, but may still not run."""
+    """Returns the names of the services that must run after the failover, which become the operation's result.
+
+    The services of earlier failovers of this host are included. They are in no plan any more, but may still not be
+    running.
+    """
     earlier = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, plan.hostname))
     names = {name for op in earlier for name in op.result.split()} | {each.name for each in plan.services}
     names -= {each.name for each in plan.services if each.is_idle}
@@ -138,7 +153,9 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """One change for the first group that needs any."""
+    """Returns the next step of a node's failover: giving up the node's tasks without data, a change for the first
+    group that needs one, waiting for a running part, or ending the operation.
+    """
     state = steps.data_of(op, _State)
     if _lost_tasks(view, state):
         return Run((), lambda tx, _results: _give_up_tasks(tx, op, state))
@@ -157,13 +174,17 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing: each part cleans up after itself."""
+    """Returns no orders, because each part of a node's failover cleans up after itself."""
     return ()
 
 
 def _lost_tasks(view: View, state: _State) -> list[Task]:
-    """The node's tasks that only keep others waiting, such as the next run of a job. Those with volumes end with
-    the handover: if the node returned before that, their successors would start beside them."""
+    """Returns the lost node's unfinished tasks without volumes, which the failover gives up so that nothing waits
+    for them, such as the next run of a job. Returns none if the node is back.
+
+    Tasks with volumes end only when their volumes are handed over. If the node returned before that, their
+    successors would start beside them.
+    """
     if not is_gone(view, state.node_id):
         return []
     return [
@@ -181,10 +202,11 @@ def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:
 
 
 def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_restore: bool) -> Run | None:
-    """None while the group waits."""
+    """Returns the next step for one group of a node's failover, or None while the group has to wait."""
     part = view.operations.get(group.part_id)
     left = [volume for volume in group.plan.volumes if volume.volume_id in view.volumes]
-    # The node has newer data than any copy. But a group must not stay on two nodes.
+    # A node that is back has newer data than any copy. But once a volume has moved, the rest of its group must
+    # follow.
     stays = len(left) == len(group.plan.volumes) and not is_gone(view, state.node_id)
     without = partial(_without, op, state, group)
     if part is not None and not part.state.ended:
@@ -213,6 +235,9 @@ def _ends(without: Callable[[str], Operation], error: str) -> Run:
 
 
 def _without(op: Operation, state: _State, group: _Group, error: str) -> Operation:
+    """Returns the operation with a group removed from its remaining work, and with the group's ``error`` recorded
+    if there is one.
+    """
     errors = (*state.errors, f"{_names(group.plan)}: {error}") if error else state.errors
     groups = tuple(each for each in state.groups if each != group)
     return steps.advanced(op, _STEP, replace(state, groups=groups, errors=errors))
@@ -224,11 +249,14 @@ def _cancel(tx: Transaction, op: Operation, group: _Group) -> Operation:
 
 
 def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Operation:
-    """For a group whose new node is lost too. Another copy may lose more, so the user has to confirm it."""
+    """Aborts the running part of a group whose new node is lost too, and returns the operation without that group.
+
+    Another copy may lose more writes, so the user has to run and confirm the failover again.
+    """
     failover = quoted_command("pyswarm node failover", tx.view.nodes.ref_of(state.node_id))
     error = f"{group.plan.hostname} is down too; run {failover} again"
     part = tx.view.operations.find(group.part_id)
-    # Its cleanup waits for that node, which must not hold up the next failover.
+    # The part's cleanup waits for the lost node, so the part releases its volumes for the next failover.
     lost_ids = {volume.volume_id for volume in group.plan.volumes}
     spec = replace(part.spec, volumes=tuple(each for each in part.spec.volumes if each not in lost_ids))
     tx.update(replace(steps.aborted(part, f"{group.plan.hostname} is down"), spec=spec))
@@ -236,7 +264,11 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
 
 
 def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
-    """A part that needs no job, but interrupts what else uses the volume."""
+    """Hands a cache volume over to the group's new node without its data, and returns the advanced operation.
+
+    The handover is stored as a completed part. It needs no job on a node, but interrupts other operations on the
+    volume.
+    """
     name = on_host(op.spec.name, planned.name)
     spec = OperationSpec(kind=failover.KIND, name=name, volumes=(planned.volume_id,), parent=op.id)
     tx.update(steps.completed(steps.begin(tx, spec, planned, "starting empty", preempt=True)))
@@ -245,8 +277,11 @@ def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumeP
 
 
 def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, planned: VolumePlan) -> Operation:
+    """Begins the restore or the standby's promotion for one volume as a part of the node's failover, and returns
+    the advanced operation.
+    """
     lost, node_id = tx.view.volumes.find(planned.volume_id), group.plan.node_id
-    # What an earlier command has begun on the same node is only waited for.
+    # If an earlier command has begun the same work on the same node, the failover adopts that operation.
     part = steps.running_on(tx.view, lost.id)
     if (
         part is None

@@ -31,9 +31,16 @@ def plan_recovery(
     is_consistent: bool = False,
     path_infos: Mapping[str, PathInfo] | None = None,
 ) -> RecoveryPlan:
-    """The plan for the lost nodes that ``refs`` name by ID or host name, or for all. A group's volumes go to one
-    node: ``target_ref``, or among those with room for it the one with the lost host's name or the fewest volumes.
-    A volume whose standby would lose less is left to a failover, and its group's others go to that node."""
+    """Returns the plan for ``backup recover``: from which backup, and on which node, each volume of the lost nodes
+    is restored.
+
+    ``refs`` name lost nodes by ID or host name, and no ``refs`` mean all lost nodes. The volumes of a group go to
+    one node: ``target_ref`` if it is given, or else a node with room, preferably with the lost host's name or the
+    fewest volumes. A volume whose standby is newer than its backups is left to a failover, and the rest of its
+    group goes to the standby's node.
+
+    Raises NotFound if a ref names no lost node.
+    """
     lost = _lost_nodes(view)
     chosen = [node for node in lost if not refs or node.id in refs or node.hostname in refs]
     for ref in refs:
@@ -89,7 +96,11 @@ def _described(view: View, planner: GroupPlanner, volume: Volume) -> PlannedRest
 
 
 def _restores(view: View, planner: GroupPlanner, group: Group) -> Iterator[PlannedRestore]:
-    """Unlike a failover, a recovery restores each volume that it can, also if the group's tasks then wait."""
+    """Yields the planned restore of each lost volume of a group, or the reason why the volume is not restored.
+
+    Unlike a failover, a recovery restores each volume that it can, even if the group's tasks then still have to
+    wait.
+    """
     backups: dict[str, Backup] = {}
     standby_node_id = ""
     for volume in planner.lost_of(group):

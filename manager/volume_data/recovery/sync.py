@@ -30,7 +30,9 @@ INTERVAL_S = 30.0
 
 @dataclass
 class _Part:
-    """The swarm's backup, or the images, in one store."""
+    """One of the two things that are kept current in a backup store, the swarm's own backup or the images, with
+    the state of its saving.
+    """
 
     save: Callable[[], Awaitable[None]]
     is_due: asyncio.Event = field(default_factory=asyncio.Event)
@@ -44,7 +46,9 @@ class _Part:
 
 
 class _Target:
-    """One store, with a task for each part, so that a large image does not delay the swarm's backup."""
+    """A backup store with its two parts, the swarm's backup and the images. Each part has its own task, so that a
+    large image does not delay the swarm's backup.
+    """
 
     def __init__(self, store: BackupStore, swarm: _Part, images: _Part) -> None:
         self.store = store
@@ -54,7 +58,11 @@ class _Target:
 
 
 class StoreSync(StoreLoop):
-    """``read_backup`` returns a new backup of the swarm. ``save_images`` adds to a store those that it lacks."""
+    """The leader's loop that saves the swarm's own backup and its images to every S3 store after the swarm has
+    changed.
+
+    ``read_backup`` returns a new backup of the swarm. ``save_images`` adds to a store the images that it lacks.
+    """
 
     name = "backupstores"
 
@@ -79,7 +87,9 @@ class StoreSync(StoreLoop):
             await self._stop(set(self._targets))
 
     def statuses(self) -> list[BackupStoreStatus]:
-        """The state of each store, the default one first."""
+        """Returns for each backup store whether it is up to date, and its last error. The default store comes
+        first.
+        """
         statuses = []
         for number, store in enumerate(stores_of(self.store.view).stores):
             target = self._targets.get(store.name)
@@ -147,8 +157,11 @@ class StoreSync(StoreLoop):
 
 
 def is_worth_saving(event: Event) -> bool:
-    """Whether a change matters to a swarm that is restored. That one finds out by itself what runs where, and
-    what has become of its backups."""
+    """Returns whether a change of the store calls for a new backup of the swarm.
+
+    Changes of tasks, operations, and the states of nodes and backups do not, because a restored swarm finds these
+    out by itself.
+    """
     if isinstance(event.old, Node) and isinstance(event.new, Node):
         return event.old.spec != event.new.spec
     if isinstance(event.old, Backup) and isinstance(event.new, Backup):
