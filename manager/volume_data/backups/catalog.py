@@ -30,19 +30,22 @@ SCAN_INTERVAL_S = 3600.0
 FIRST_RETRY_S, LONGEST_RETRY_S = 1.0, 300.0
 #: How long ``wait_until_read`` waits.
 READ_TIMEOUT_S = 8.0
-#: Recoveries do without a store that has not answered for so long.
+#: How long a store may leave a request unanswered before recoveries stop waiting for it.
 SILENT_TIMEOUT_S = 25.0
 _POLL_S = 0.1
-#: A new leader asks all nodes. This many of those that have no known backup are asked at once.
+#: How many nodes without a known backup are searched at once. There is a limit because a new leader asks all
+#: nodes.
 _MAX_SEARCHES = 8
 
 
-#: ``BackupCatalog.wait_until_read``.
+#: The type of ``BackupCatalog.wait_until_read``.
 StoresRead = Callable[[str], Awaitable[None]]
 
 
 class _Target:
-    """One store, and when it is read next."""
+    """The catalog's state for one backup store: its inventory, the task that reads it, and the time of its next
+    scan.
+    """
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
         self._clock = clock
@@ -61,6 +64,9 @@ class _Target:
         self.is_due.set()
 
     def is_being_read(self) -> bool:
+        """Returns whether the due scan has neither ended nor failed, and the store has not been silent for too
+        long.
+        """
         is_silent = self._asked_s is not None and self._clock.monotonic() - self._asked_s >= SILENT_TIMEOUT_S
         return not self.was_tried and not is_silent
 
@@ -73,8 +79,11 @@ class _Target:
 
 
 class BackupCatalog(StoreLoop):
-    """Reads each store when this manager begins to lead, when the store appears or returns, and every hour. In
-    between it writes the records of backups that change."""
+    """Keeps the managers' list of backups in agreement with the backup stores.
+
+    It reads each store when this manager begins to lead, when the store appears or returns, and every hour. In
+    between, it writes the record files of changed backups to their stores.
+    """
 
     name = "backup-catalog"
 
@@ -95,9 +104,12 @@ class BackupCatalog(StoreLoop):
             await self._stop(set(self._targets))
 
     async def wait_until_read(self, lost_id: str = "") -> None:
-        """Returns once each store has been read, has failed or is silent, so that no recovery picks an older
-        backup than there is. The failover of node ``lost_id`` does not wait if it needs only standbys. Raises
-        Unavailable if it takes long, and NotLeader."""
+        """Waits until each backup store has been read, has failed or is silent, so that no recovery picks an older
+        backup than exists.
+
+        ``lost_id`` is a node that is being failed over. Its disk is not waited for, and nothing is if the failover
+        needs only standbys. Raises Unavailable after ``READ_TIMEOUT_S``, and NotLeader.
+        """
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
         while self._unread(_places(self.store.view) - {Place(node_id=lost_id)}):
             if lost_id and not _needs_backups(self.store.view, lost_id):
@@ -167,6 +179,9 @@ class BackupCatalog(StoreLoop):
             await self._targets.pop(place).tasks.stop()
 
     async def _keep_current(self, place: Place, target: _Target) -> None:
+        """Scans one store whenever that is due and writes its records, until cancelled. Errors are retried with
+        exponential backoff.
+        """
         retry_s = FIRST_RETRY_S
         while True:
             target.is_due.clear()
@@ -174,7 +189,7 @@ class BackupCatalog(StoreLoop):
             try:
                 await self._update(place, target)
                 retry_s = FIRST_RETRY_S
-                if target.scan_at_s:  # or else it was asked for meanwhile
+                if target.scan_at_s:  # It is 0 if another scan was requested meanwhile.
                     target.was_tried = True
                     has_backups = place.store or target.inventory.backups()
                     wait_s = max(target.scan_at_s - self.clock.monotonic(), 0) if has_backups else None
@@ -214,13 +229,17 @@ class BackupCatalog(StoreLoop):
 
 
 def _needs_backups(view: View, node_id: str) -> bool:
-    """Whether the node has a volume whose newest copy elsewhere is not a standby."""
+    """Returns whether a failover of the node needs more than standbys: for one of its volumes, the newest copy
+    elsewhere is a backup, or there is no copy.
+    """
     copies = (newest_copy(view, each, node_id) for each in view.volumes.values() if each.node_id == node_id)
     return any(copy is None or copy.backup is not None for copy in copies)
 
 
 def _places(view: View) -> set[Place]:
-    """The stores that can be asked now."""
+    """Returns the places that can be asked for backups now: all S3 stores, and the disks of the nodes that are up
+    and recent enough.
+    """
     up = (node for node in view.nodes.values() if node.status.state in (NodeState.READY, NodeState.DISCONNECTED))
     return {
         *(Place(store=store.name) for store in stores_of(view).stores),

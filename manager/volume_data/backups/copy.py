@@ -30,12 +30,14 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     target: Repository
     node_id: str
     backups: tuple[Backup, ...]
-    #: The one at which the copy has failed, for ``damage.doubted_by``.
+    #: The backup at which the copy has failed, which ``damage.doubted_by`` reads.
     backup: Backup | None = None
 
 
 def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
-    """Starts a copy. No other operation may be using the volume's backups."""
+    """Starts the operation that copies a batch of backups to another node. The caller makes sure that no other
+    operation uses the volume's backups.
+    """
     newest, target = batch.backups[0], batch.target
     spec = OperationSpec(
         kind=records.COPY,
@@ -50,7 +52,9 @@ def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
 
 
 def _copier(view: View, ends: Sequence[str]) -> str:
-    """If it has one of the repositories, the data crosses the network less often."""
+    """Returns the ID of the manager whose node runs restic for the copy. A manager among ``ends``, the nodes with
+    the two repositories, is preferred, as the data then crosses the network less often.
+    """
     working = [node.id for node in view.nodes.managers() if keeps_backups(node)]
     if not working:
         raise FailedPrecondition("no manager's node is ready to copy backups: check them with 'pyswarm node ls'")
@@ -58,7 +62,10 @@ def _copier(view: View, ends: Sequence[str]) -> str:
 
 
 def next_step(view: View, op: Operation) -> Run:
-    """A new repository is created in a step of its own, for which the volume's backups wait."""
+    """Returns the job that copies the snapshots, after which each copied backup gets a record.
+
+    A new target repository is first created in a step of its own, for which the volume's backups wait.
+    """
     data = steps.data_of(op, _Data)
     order = CopyOrder(
         source=grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id),
@@ -76,7 +83,7 @@ def next_step(view: View, op: Operation) -> Run:
         left = [backup for backup in data.backups if backup.snapshot.id not in result.snapshot_ids]
         if not left:
             return steps.completed(op)
-        # A removed copy has the target pruned, which frees what was written in vain.
+        # The record of a removed copy causes a pruning of the target, which frees what was written in vain.
         tx.create(records.dropped(_copy_of(left[0], data.target, left[0].snapshot.id)))
         error = one_line(result.error, _MAX_ERROR_CHARS) or "no matching ID found for a snapshot"
         return steps.aborted(steps.advanced(op, op.step, replace(data, backup=left[0])), error)
@@ -85,11 +92,12 @@ def next_step(view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """The next copy continues with what this one has written."""
+    """Returns no orders, as the next copy continues with the data that the failed copy has written."""
     return ()
 
 
 def _record(tx: Transaction, source: Backup, target: Repository, snapshot_id: str) -> None:
+    """Stores the record of a new copy of a backup. If the backup was removed meanwhile, so is the new copy."""
     # The removal of a second record would delete the snapshot of the first.
     if any(each.snapshot.id == snapshot_id for each in records.in_repository(tx.view, target)):
         return
@@ -99,7 +107,9 @@ def _record(tx: Transaction, source: Backup, target: Repository, snapshot_id: st
 
 
 def _copy_of(backup: Backup, target: Repository, snapshot_id: str) -> Backup:
-    """All that is not about its repository stays as it is."""
+    """Returns the record of a backup's copy in the ``target`` repository. It has a new ID, counts as good and
+    unchecked, and keeps all fields that do not depend on the repository.
+    """
     return replace(
         backup,
         id=new_id(),

@@ -1,4 +1,12 @@
-"""The leader's loop that keeps each backup on two hosts, unless it is in an S3 store."""
+"""The leader's loop that keeps each backup on two hosts, unless the backup is in an S3 store.
+
+Each check takes these steps:
+
+1. All copies of a backup get the latest time at which its volume was found unchanged.
+2. Surplus copies are dropped (``redundancy.py``).
+3. Second copies are dropped if a backup needs their room (``room.py``).
+4. The next batch of backups is copied to a second host (``redundancy.py``).
+"""
 
 from collections.abc import Iterator
 from datetime import datetime
@@ -24,7 +32,10 @@ CHECK_INTERVAL_S = 30.0
 
 
 class CopyLoop(StoreLoop):
-    """It waits for ``stores_read``, as a restored swarm lists copies that no longer exist."""
+    """Copies backups to a second host, and drops the copies that are surplus or take needed room.
+
+    Before either, it awaits ``stores_read``, as a restored swarm lists copies that no longer exist.
+    """
 
     name = "backup-copies"
 
@@ -87,7 +98,7 @@ class CopyLoop(StoreLoop):
 
 
 def _outdated(view: View) -> Iterator[Backup]:
-    """The copies that have to learn from another one that their volume has not changed since."""
+    """Yields, with the new value, each copy of a backup whose ``unchanged_at`` is behind that of another copy."""
     for copies in records.by_original(records.listed(view)).values():
         latest = max((each.unchanged_at for each in copies if each.unchanged_at is not None), default=None)
         yield from (replace(each, unchanged_at=latest) for each in copies if each.unchanged_at != latest)

@@ -1,4 +1,11 @@
-"""The operation that backs up a volume, or several as a set. Pure."""
+"""The operation that backs up a volume, or several volumes as a set. Pure.
+
+1. It chooses a repository for each volume.
+2. Only for the backups of a project, the node captures the volumes in a step of its own, so that a deployment need
+   not wait for the rest.
+3. The node writes the data to the repositories, and the managers store a record of each backup.
+4. The operation waits until ``catalog.py`` has written the record to the backup store.
+"""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -40,7 +47,7 @@ from pyswarm.proto import jobs as actions
 
 MAX_BACKUPS_PER_VOLUME = 1000
 _PREPARING, _CAPTURING, _COPYING, _RECORDING = "choosing a store", "capturing", "copying", "writing the record"
-#: Unpausing takes a moment too, which the limits of default backups include.
+#: The time allowed for unpausing containers, which counts toward the pause limit of a default backup.
 _UNPAUSE_S = 0.25
 _MAX_ERROR_CHARS = 400
 _MAX_NAMED = 3
@@ -52,16 +59,18 @@ _KEY_REMINDER = (
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
-    """One volume. The first of a set has the ``others``, and what concerns all."""
+    """What a backup operation stores about one volume. In a set, the first volume also holds the ``others`` and
+    the fields that concern the whole set.
+    """
 
     node_id: str
     spec: BackupSpec
     store_name: str
     max_pause_s: float
     is_scheduled: bool
-    #: Only for the default schedule.
+    #: The volume's survey. It is set only if the limits of the default schedule apply.
     survey: Survey | None = None
-    #: Nodes of release 0.3 answer with the snapshot alone.
+    #: Whether the node answers with a ``BackupResult``. Nodes of release 0.3 answer with the snapshot alone.
     reports_pause: bool = False
     others: tuple["_Data", ...] = ()
     #: Only for the members of a set: the volume's survey, and the ID of the backup that has its fingerprint.
@@ -69,7 +78,8 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     unchanged_id: str = ""
     #: By name, why volumes have dropped out of the set.
     errors: dict[str, str] = {}
-    #: Only for the backups of a project, whose IDs are told before they are stored.
+    #: The ID that the backup will get. It is set only for the backups of a project, whose client is told the IDs
+    #: before the backups are stored.
     backup_id: str = ""
     #: The size of the data; 0 for a manual backup, before which nothing is measured.
     size_bytes: int = 0
@@ -86,19 +96,21 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 class _Sizes(records.RepositoryUser, frozen=True, kw_only=True):
-    """The part of ``_Data`` that tells how much is backed up, and where to."""
+    """The part of ``_Data`` that tells how much is backed up, and to which repository."""
 
     size_bytes: int = 0
     others: tuple["_Sizes", ...] = ()
 
 
 class RunningBackup(NamedTuple):
-    """A volume that an operation backs up. The repository has no place until the operation has chosen one."""
+    """A volume that an unfinished operation backs up. ``repository`` names neither a store nor a node until the
+    operation has chosen one.
+    """
 
     operation_id: str
     volume: Volume
     repository: Repository
-    #: 0 if it is not known.
+    #: The size of the data; 0 if it is not known.
     size_bytes: int
 
 
@@ -124,8 +136,12 @@ def begin(
     survey: Survey | None = None,
     size_bytes: int = 0,
 ) -> Operation:
-    """Starts a backup. Whatever else is wrong fails the operation, so that a schedule's failures are seen.
-    With a ``survey`` it is one of the default schedule. Other schedules give the data's ``size_bytes``."""
+    """Starts the operation that backs up one volume.
+
+    Problems such as an unknown store do not raise here but fail the operation, so that the failures of a schedule
+    are visible. A backup of the default schedule passes a ``survey``. Other schedules pass the data's
+    ``size_bytes``.
+    """
     data = replace(_data_for(tx, volume, max_pause_s), is_scheduled=is_scheduled, size_bytes=size_bytes)
     if survey is not None:
         data = replace(data, survey=survey, size_bytes=survey.size_bytes, max_size_bytes=MAX_DEFAULT_BACKUP_BYTES)
@@ -133,7 +149,9 @@ def begin(
 
 
 def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float) -> Operation:
-    """Starts the scheduled backups of volumes of one node. One that fails holds up no other."""
+    """Starts the operation that makes the scheduled backups of several volumes of one node at one moment. If one
+    volume fails, the other volumes still get their backups.
+    """
     first, *others = (
         replace(_data_for_member(tx, member, max_pause_s), survey=member.survey if member.is_default else None)
         for member in members
@@ -144,8 +162,11 @@ def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: f
 def begin_for_project(
     tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: float, store_name: str, about: OperationSpec
 ) -> Operation:
-    """Starts the backups of volumes of one node, which are captured all or not at all. From then on the
-    operation's result has their IDs. ``about`` has the labels, and says whether a deployment follows."""
+    """Starts the operation that backs up a project's volumes on one node, which are captured all or not at all.
+
+    Once they are captured, the operation's result has the IDs of the backups. ``about`` has the operation's
+    labels, and says whether a deployment follows.
+    """
     first, *others = (
         replace(
             _data_for_member(tx, member, max_pause_s),
@@ -160,7 +181,7 @@ def begin_for_project(
         _spec_of([each.volume for each in members], data),
         labels=about.labels,
         is_for_deployment=about.is_for_deployment,
-        # What could follow a deployment at once before there were such backups still can.
+        # The backup before a deployment must not make the commands fail that follow the deployment at once.
         is_preemptible=about.is_for_deployment,
     )
     return steps.begin(tx, spec, data, _PREPARING)
@@ -224,7 +245,9 @@ def _labels_of_set(members: Sequence[dict[str, str]]) -> dict[str, str]:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """Chooses the repositories, and then has the volumes' node write to them."""
+    """Returns the next step of a backup operation: it chooses the repositories, has the volumes' node write to
+    them, and then waits for the backup store.
+    """
     data = steps.data_of(op, _Data)
     if op.step == _PREPARING:
         return records.wait_for_pruning(view, op) or Run((), lambda tx, _results: _prepared(tx.view, op, data))
@@ -270,11 +293,14 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """The job cleans up its node, and the next pruning the repository."""
+    """Returns no orders: the job cleans up its own node, and the next pruning cleans up the repository."""
     return ()
 
 
 def _prepared(view: View, op: Operation, data: _Data) -> Operation:
+    """Returns the operation after a repository was chosen for each volume. In a scheduled set, a volume that can
+    get no repository drops out. In any other backup, its error is raised.
+    """
     backups, members, errors, warnings = (
         records.by_volume(records.distinct(view, records.listed(view))),
         [],
@@ -295,6 +321,7 @@ def _prepared(view: View, op: Operation, data: _Data) -> Operation:
 
 
 def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple[Repository, list[str]]:
+    """Returns the repository for a volume's next backup, and warnings for the user, some of which may be empty."""
     if len(earlier) >= MAX_BACKUPS_PER_VOLUME:
         raise FailedPrecondition(
             f"volume {data.spec.name} has {len(earlier)} backups, which is the limit: "
@@ -308,7 +335,9 @@ def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple
 
 
 def _copying(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[str, str]) -> Operation:
-    """The operation as it goes on with these members."""
+    """Returns the operation at the step that captures or copies these members, or as failed if no member is
+    left.
+    """
     if not members:
         return _failed(op, data, errors)
     step = _CAPTURING if data.backup_id else _COPYING
@@ -316,6 +345,9 @@ def _copying(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[
 
 
 def _captured(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+    """Returns the operation after the node has captured a project's volumes, with the backups' IDs as its result.
+    Any error fails the operation.
+    """
     if result.errors:
         return _failed(op, data, result.errors)
     ids = (
@@ -326,13 +358,18 @@ def _captured(view: View, op: Operation, data: _Data, result: BackupSetResult) -
 
 
 def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
-    """It counts as a failed attempt only for the volumes that got no backup."""
+    """Returns the operation as failed with these errors, which are by volume name. Its spec keeps only those
+    volumes, so that it does not count as a failed attempt for the volumes that got a backup.
+    """
     reasons = [f"{name}: {one_line(error, _MAX_ERROR_CHARS)}" for name, error in errors.items()]
     spec = replace(op.spec, volumes=tuple(volume_id(data.node_id, name) for name in errors))
     return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, abridged(reasons, _MAX_NAMED)))
 
 
 def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
+    """Stores the result of a single volume's backup job, and returns the operation at its next step. A default
+    backup whose pause was too short is repeated with a longer pause, if one is allowed.
+    """
     if not data.reports_pause:
         result = BackupResult(snapshot=steps.decoded(answer, Snapshot))
     else:
@@ -351,11 +388,14 @@ def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Opera
 
 
 def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+    """Stores the result of a set's backup job, and returns the operation at its next step. If the pause was too
+    short, the job is repeated for the members that are allowed a longer pause and their tasks' other volumes.
+    """
     errors = data.errors | {
         m.spec.name: result.errors[m.spec.name] for m in data.members if m.spec.name in result.errors
     }
     members = [each for each in data.members if each.spec.name not in errors]
-    #: For the members whose pause was too short, the limit that they have now.
+    #: By name, the new pause limit of each member for which the pause was too short.
     limits_s: dict[str, float] = {}
     for each in members:
         if (own := result.made.get(each.spec.name)) is not None:
@@ -369,7 +409,7 @@ def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetRe
         return _set_recorded(tx, op, replace(data, errors=errors), members, result)
     errors |= {name: result.made[name].error for name, limit_s in limits_s.items() if limit_s <= data.max_pause_s}
     left = [each for each in members if each.spec.name not in errors]
-    # The longer pause is only for the tasks that need it. The volumes of the others stay due.
+    # The longer pause is only for the tasks that need it. The volumes of other tasks stay due.
     for part in sets.divided(tx.view, [tx.view.volumes.find(each.volume_id) for each in left]):
         names = {volume.spec.name for volume in part}
         if longer_s := [limits_s[name] for name in names & limits_s.keys()]:
@@ -381,6 +421,9 @@ def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetRe
 def _set_recorded(
     tx: Transaction, op: Operation, data: _Data, members: Sequence[_Data], result: BackupSetResult
 ) -> Operation:
+    """Stores a record of each new backup of a set, renews the backups of unchanged members, and returns the
+    operation at its next step.
+    """
     errors, made, backup_set = dict(data.errors), [], {}
     for each in members:
         name, earlier = each.spec.name, tx.view.backups.get(each.unchanged_id)

@@ -1,4 +1,10 @@
-"""Notes which backups are damaged, and decides what is verified next. Pure."""
+"""Notes which backups are damaged, and decides what is verified next. Pure.
+
+1. Backups in a repository share their data. So damage makes all of them *suspect*, until each has been read.
+2. The swarm runs one background verification at a time, and none for a volume whose backups an operation uses.
+3. Suspect backups are read first, with the backups at which an operation has failed as if they were damaged.
+4. Otherwise each repository gets a routine check every day, which reads one part of its data.
+"""
 
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
@@ -21,12 +27,14 @@ FIRST_CHECK_AFTER, CHECK_EVERY = timedelta(minutes=10), timedelta(days=1)
 RETRY_AFTER = timedelta(hours=1)
 #: A part is at most this large, unless that takes more parts than the limit.
 PART_BYTES, MAX_PARTS = 256 * 1024**2, 32
-#: After a routine check the next one waits this many times as long as that one took.
+#: A routine check waits until the swarm has rested this many times as long as an earlier check took.
 _IDLE_FACTOR = 9
 
 
 class BackupCheck(NamedTuple):
-    """Reads all of ``backup`` or, with a number of ``parts``, the next part of its repository."""
+    """A verification to run. It reads all of ``backup`` or, if ``parts`` is not 0, the next of that many parts of
+    the backup's repository.
+    """
 
     backup: Backup
     parts: int = 0
@@ -37,42 +45,51 @@ class _Reader(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 def is_supported(view: View) -> bool:
-    """Whether all managers run a release that stores damage."""
+    """Returns whether all managers run a release that can store which backups are damaged."""
     return all(read_by(node.description) >= features.CHECKED_BACKUPS for node in view.nodes.managers())
 
 
 def marked(backup: Backup, state: BackupState, now: datetime) -> Backup:
-    """The backup after it was found to be in that state."""
+    """Returns the backup with a newly found state. Any state but ``GOOD`` also marks its repository as damaged."""
     is_damaged = backup.is_repository_damaged or state is not BackupState.GOOD
     return replace(backup, state=state, is_repository_damaged=is_damaged, checked_at=now)
 
 
 def unmarked(view: View) -> list[Backup]:
-    """The backups that share a damaged repository, and do not say so yet."""
+    """Returns the backups that are in a damaged repository, but are not marked so yet."""
     damaged = {backup.repository for backup in view.backups.values() if backup.is_repository_damaged}
     return [b for b in view.backups.values() if b.repository in damaged and not b.is_repository_damaged]
 
 
 def mark_suspects(tx: Transaction) -> None:
-    """Backups share data, so none in a damaged repository counts until it has been read."""
+    """Marks the backups in damaged repositories as suspect, as many as fit into the transaction. Backups share
+    data, so none of them counts as good until it has been read.
+    """
     for backup in unmarked(tx.view)[: MAX_CHANGES - 2]:
         tx.update(marked(backup, BackupState.SUSPECT, tx.now))
 
 
 def check_lock(repository: Repository) -> str:
-    """What a background verification has in its spec in place of a volume."""
+    """Returns the lock name that a background verification of the repository has in ``spec.volumes``, in place of
+    a volume's ID.
+    """
     return f"check/{repository.store}/{repository.node_id}/{repository.directory}"
 
 
 def attempts(view: View) -> dict[str, Operation]:
-    """The latest background verification of each repository, by its lock, as far as operations are kept."""
+    """Returns the latest background verification of each repository among the stored operations, by its
+    ``check_lock``.
+    """
     of_kind = (op for op in view.operations.values() if op.spec.kind == records.VERIFY)
     return {lock: op for op in sorted(of_kind, key=lambda op: op.created_at) for lock in op.spec.volumes}
 
 
 def doubted_by(view: View, op: Operation) -> Backup | None:
-    """The backup to verify because an operation has just failed as if it was damaged: the one that it read, or
-    else the newest in its repository."""
+    """Returns the backup to verify because the operation has just failed with an error that points to damage, or
+    None.
+
+    It is the backup that the operation read, or else the newest good backup in the operation's repository.
+    """
     if op.state is not OperationState.ABORTING or op.spec.kind == records.VERIFY:
         return None
     if not records.uid_of(op) or not tells_of_damage(op.error):
@@ -83,8 +100,10 @@ def doubted_by(view: View, op: Operation) -> Backup | None:
 
 
 def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> BackupCheck | None:
-    """What to verify now. The swarm runs one at a time: suspect and doubted backups first, the newest before the
-    others."""
+    """Returns the background verification to start now, or None if none is due or one is running.
+
+    Suspect backups and those in ``doubted_ids`` go first, the newest first. Routine checks of repositories follow.
+    """
     latest = attempts(view)
     if not is_supported(view) or any(not op.state.ended for op in latest.values()):
         return None
@@ -117,7 +136,7 @@ def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:
 
 
 def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, BackupCheck]]:
-    """The checks of one repository, each with the time at which it is due."""
+    """Returns the routine checks for the backups of one repository, each with the time at which it is due."""
     if any(backup.is_repository_damaged for backup in backups):
         # restic's check would only find the known damage again.
         good = (backup for backup in backups if backup.is_good)
@@ -130,7 +149,9 @@ def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, Backu
 
 
 def _parts(backups: Sequence[Backup]) -> int:
-    """A power of two, so that it rarely changes within a cycle."""
+    """Returns into how many parts a repository with these backups is divided for its daily checks. The number is a
+    power of two, so that it rarely changes before all parts have been read.
+    """
     size_bytes = backups[0].snapshot.size_bytes + sum(backup.snapshot.added_bytes for backup in backups[1:])
     parts = 1
     while parts < MAX_PARTS and size_bytes > parts * PART_BYTES:

@@ -1,5 +1,16 @@
-"""Decides what the swarm's default schedule may do to a volume. Nobody has agreed to it for that volume, so it has
-limits that a volume's own schedule has not. Pure."""
+"""Decides what the swarm's default backup schedule may do to a volume. Pure.
+
+Nobody has agreed to that schedule for a particular volume, so it has limits that a volume's own schedule does not
+have:
+
+1. It covers only volumes that have no interval of their own, and that services use or that it has backed up
+   before.
+2. It pauses tasks for at most ``SHORT_PAUSE_S``. If that is too short, it tries ``LONG_PAUSE_S``, and runs at most
+   daily. If that is too short as well, the volume counts as busy, and is tried without a pause.
+3. It leaves out data above ``MAX_DEFAULT_BACKUP_BYTES``, and data for which there is no room.
+
+``Volume.unprotected`` stores the *obstacle* that keeps a volume from its default backups.
+"""
 
 from collections.abc import Sequence
 
@@ -18,50 +29,64 @@ DAY_S = 24 * 3600
 
 
 def swarm_interval_s(view: View) -> int:
-    """``--volume-backup-every``; 0 if the swarm has no default schedule."""
+    """Returns the interval of the swarm's default backup schedule (``--volume-backup-every``), or 0 if it has
+    none.
+    """
     return view.cluster.spec.pyswarm.volume_backup_every_s if view.cluster is not None else 0
 
 
 def has_own_interval(volume: Volume) -> bool:
-    """Whether its interval was set, even to 0. A mount's 0 stays in the spec, as release 0.3 has stored it."""
+    """Returns whether a user has set the volume's backup interval, even to 0, or has marked the volume as a cache.
+
+    A 0 from a mount is found in the spec's options, where release 0.3 has stored it.
+    """
     settings = volume.settings
     is_off = settings.backups_off or settings.is_cache
     return bool(settings.backup_every_s) or is_off or "backup-every" in volume.spec.options
 
 
 def applies(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Whether the default schedule covers a volume with these backups. It goes on when the services are gone, or
-    their last writes would be in no backup."""
+    """Returns whether the default schedule covers a volume that has these backups. The schedule continues after
+    the volume's services are removed, or their last writes would be in no backup.
+    """
     is_kept = bool(volume.claims) or any(backup.is_default for backup in backups)
     return is_kept and bool(swarm_interval_s(view)) and not has_own_interval(volume)
 
 
 def interval_s(view: View, volume: Volume, backups: Sequence[Backup]) -> int:
-    """The time between the volume's backups, by its own schedule or the default one; 0 if it has neither."""
+    """Returns the time between the volume's backups, by its own schedule or the default schedule; 0 if it has
+    neither.
+    """
     if not applies(view, volume, backups):
         return 0 if volume.settings.is_cache else volume.settings.backup_every_s
     is_daily = max_pause_s(volume) == LONG_PAUSE_S or obstacle_of(volume) is Obstacle.BUSY
-    # A media library takes long to walk.
+    # A path that is too large is surveyed only daily, as a media library takes long to walk.
     is_daily |= is_path(volume.spec.name) and volume.unprotected is Obstacle.TOO_LARGE
     return max(swarm_interval_s(view), DAY_S if is_daily else 0)
 
 
 def max_pause_s(volume: Volume) -> float:
-    """For how long the next default backup may pause the volume's tasks."""
+    """Returns for how long the next default backup may pause the volume's tasks. It is 0 if snapshots make a pause
+    unnecessary, or if even the long pause was too short.
+    """
     if has_snapshots(volume.settings):
         return 0.0
     return next((each for each in (SHORT_PAUSE_S, LONG_PAUSE_S) if each > volume.exceeded_pause.pause_s), 0.0)
 
 
 def obstacle_of(volume: Volume) -> Obstacle:
-    """The stored obstacle, unless a conversion has removed it."""
+    """Returns the stored reason why the default schedule cannot back up the volume. ``BUSY`` no longer counts once
+    the volume was converted to a file system with snapshots.
+    """
     is_solved = volume.unprotected is Obstacle.BUSY and has_snapshots(volume.settings)
     return Obstacle.NONE if is_solved else volume.unprotected
 
 
 def after_survey(view: View, volume: Volume, size_bytes: int, previous: Backup | None) -> Volume:
-    """The volume with what keeps it from a backup at this size. If its files have shrunk to a half, a pause is no
-    longer known to be in vain."""
+    """Returns the volume with the obstacle, if any, that keeps it from a default backup at the surveyed size.
+
+    If its files have shrunk to less than half since a pause was too short, pauses are tried again.
+    """
     if size_bytes < volume.exceeded_pause.size_bytes / 2:
         volume = replace(volume, exceeded_pause=ExceededPause(), unprotected=Obstacle.NONE)
     if (obstacle := size_obstacle(view, volume, size_bytes, previous)) is not Obstacle.NONE:
@@ -85,7 +110,9 @@ def _fits(view: View, volume: Volume, size_bytes: int, previous: Backup | None) 
 
 
 def after_backup(volume: Volume, result: BackupResult, size_bytes: int) -> Volume:
-    """The volume with what an attempt has shown."""
+    """Returns the volume as it is stored after an attempt at a default backup: as protected after a success, and
+    otherwise with the pause that was too short. It is marked as busy if no longer pause is allowed.
+    """
     allowed_s = max_pause_s(volume)
     if result.snapshot is not None:
         return protected(volume, result.pause_s)
@@ -95,7 +122,9 @@ def after_backup(volume: Volume, result: BackupResult, size_bytes: int) -> Volum
 
 
 def protected(volume: Volume, pause_s: float = 0.0) -> Volume:
-    """The volume once all its data is in a backup. It returns to short pauses if they would clearly have done."""
+    """Returns the volume without its obstacle, for when all its data is in a backup. A volume that needed long
+    pauses returns to short pauses if ``pause_s`` shows that they would clearly do.
+    """
     is_calm = max_pause_s(volume) == LONG_PAUSE_S and pause_s < SHORT_PAUSE_S / 2
     exceeded = ExceededPause() if is_calm else volume.exceeded_pause
     return replace(volume, exceeded_pause=exceeded, unprotected=Obstacle.NONE)

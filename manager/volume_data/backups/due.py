@@ -1,13 +1,20 @@
 """Decides which volumes to survey, to skip and to back up. Pure.
 
-1. No backup starts before the size of its data is known. A survey tells the size before each default backup, each
+A *survey* is a node's measurement of a volume: its size, and a fingerprint that changes with any file. A *set* is
+a number of volumes that are backed up at one moment (``sets.py``). A *turn* is the single volume, or the members
+of a set, that one backup takes.
+
+1. A volume is due one interval after its latest scheduled backup. A new volume is due soon after its tasks are
+   healthy. After a failure it waits for a whole interval. It is retried sooner only if snapshots make that cheap,
+   or if a node has come or gone.
+2. No backup starts before the size of its data is known. A survey tells the size before each default backup, each
    set, and the first backup of any other schedule. Otherwise the latest backup tells it.
-2. A volume that has not changed since its latest backup is skipped.
-3. The volumes of a set take one turn, when the first of them is due.
-4. A node makes one backup at a time. First backups go first, the smallest first, and then the longest overdue.
-5. Large data, such as a media library, delays no first backup of other data. That backup leaves the large members
+3. A volume whose survey shows no change since its latest backup is skipped.
+4. The volumes of a set take one turn, when the first of them is due.
+5. A node makes one backup at a time. First backups go first, the smallest first, and then the longest overdue.
+6. Large data, such as a media library, delays no first backup of other data. That backup leaves the large members
    of its set for later, and the members whose survey is slow. It also runs beside a backup of large data.
-6. A first backup waits for the room that second copies give up (``room.py``).
+7. A first backup waits for the room that second copies give up (``room.py``).
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -37,12 +44,13 @@ from pyswarm.manager.volume_data.operations.steps import unfinished
 #: A new volume's tasks get this long to fill it, once they are healthy.
 FIRST_BACKUP_AFTER = timedelta(minutes=1)
 RETRY_BACKUP_AFTER = timedelta(minutes=10)
-#: A host that reboots is no reason to copy all its backups' volumes elsewhere.
+#: How long a node may be down before the backups on its disk count as lost. A reboot is no reason to make them all
+#: again elsewhere.
 REPLACE_AFTER = timedelta(minutes=2)
 
 
 class Surveyed(NamedTuple):
-    """A survey, when it was ordered, and how long it took."""
+    """The result of a volume's survey, with the time at which it was ordered and how long it took."""
 
     at: datetime
     survey: Survey
@@ -50,12 +58,14 @@ class Surveyed(NamedTuple):
 
     @property
     def ended_at(self) -> datetime:
-        """When its result came."""
+        """The time at which the survey's result arrived."""
         return self.at + self.took
 
 
 class Start(NamedTuple):
-    """A backup to begin. Only those of the default schedule have a ``survey``, and the others a size."""
+    """The backup of a single volume that is to begin. A backup of the default schedule has a ``survey``, and a
+    backup of any other schedule has ``size_bytes``.
+    """
 
     volume: Volume
     survey: Survey | None = None
@@ -63,7 +73,7 @@ class Start(NamedTuple):
 
 
 class SetStart(NamedTuple):
-    """A set to begin."""
+    """The backup of a set of volumes that is to begin, with the longest pause that their tasks may get."""
 
     members: list[sets.SetMember]
     max_pause_s: float
@@ -71,17 +81,21 @@ class SetStart(NamedTuple):
 
 @dataclass
 class BackupPlan:
-    """What to do now. ``next_at`` is when the next volume will be due."""
+    """What the backup loop has to do now: surveys to order, changes to store, and backups to start. ``next_at`` is
+    when the next volume will be due.
+    """
 
-    #: By node.
+    #: The volumes to survey, by node ID.
     surveys: dict[str, list[Volume]] = field(default_factory=dict)
     updates: list[Volume | Backup] = field(default_factory=list)
-    #: By node, as each makes one backup at a time.
+    #: The backup to start, by node ID, as each node makes one backup at a time.
     starts: dict[str, Start | SetStart] = field(default_factory=dict)
     next_at: datetime | None = None
 
 
 class _Scheduled(NamedTuple):
+    """A volume that is to get scheduled backups, with the facts that decide about its next backup."""
+
     due_at: datetime
     volume: Volume
     every: timedelta
@@ -94,24 +108,26 @@ class _Scheduled(NamedTuple):
     attempt: Operation | None
     #: Whether its node's release can survey it.
     can_survey: bool
-    #: By its recent survey, or else by its latest backup; 0 if it has neither.
+    #: The size of its data, by its recent survey or else by its latest backup; 0 if it has neither.
     size_bytes: int = 0
     #: Its survey, unless that is too old to decide about the next backup.
     surveyed: Surveyed | None = None
 
     @property
     def is_first(self) -> bool:
-        """Whether its schedule has not tried to back it up yet."""
+        """Whether the volume awaits its first backup: it has neither a usable scheduled backup nor an earlier
+        attempt.
+        """
         return self.latest is None and self.attempt is None
 
     @property
     def is_large(self) -> bool:
-        """Whether it is known to be above the limit of the default schedule."""
+        """Whether the volume's data is known to be above the size limit of the default schedule."""
         return self.size_bytes > MAX_DEFAULT_BACKUP_BYTES
 
     @property
     def need(self) -> room.NeededRoom:
-        """The room that its next backup needs."""
+        """The disk space that the volume's next backup needs."""
         return room.NeededRoom(self.volume, self.size_bytes, self.previous)
 
 
@@ -123,8 +139,11 @@ def plan_backups(
     *,
     makes_sets: bool = True,
 ) -> BackupPlan:
-    """Returns what to do now. ``surveyed`` is by the volumes' IDs, and ``slow`` has the IDs of the volumes whose
-    survey is running and takes long."""
+    """Returns which volumes to survey and to back up now, and which results of surveys to store.
+
+    ``surveyed`` has the latest surveys by volume ID, and ``slow`` has the IDs of the volumes whose survey is
+    running and takes long.
+    """
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     turns = []
     for together in _divided(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
@@ -141,7 +160,9 @@ def plan_backups(
 
 
 def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[room.NeededRoom]:
-    """Returns the measured first backups that have not begun, and the default backups that have found no room."""
+    """Returns the backups for which disk space has to be kept or made: the first backups that are surveyed but
+    have not begun, and the default backups that have found no room.
+    """
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     needs = []
     for scheduled in _with_surveys(view, now, surveyed):
@@ -178,20 +199,25 @@ def _busy_nodes(view: View) -> tuple[set[str], set[str]]:
 
 
 def _is_urgent(turn: Sequence[_Scheduled]) -> bool:
-    """Returns whether a turn has a first backup, and no large data."""
+    """Returns whether a turn (the volumes that are backed up together) includes a volume's first backup, and no
+    large data.
+    """
     return any(member.is_first for member in turn) and not any(member.is_large for member in turn)
 
 
 def _rank(turn: Sequence[_Scheduled]) -> tuple[bool, int, datetime]:
-    """Returns the key that sorts turns by rule 4."""
+    """Returns the key that sorts pending backups: first backups without large data go first, the smallest first,
+    and the rest by the time at which they were due.
+    """
     if _is_urgent(turn):
         return False, sum(member.size_bytes for member in turn), turn[0].due_at
     return True, 0, turn[0].due_at
 
 
 def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
-    """Returns a turn without the members that would delay the first backup of another member. They stay due, so
-    the whole set follows that backup."""
+    """Returns the volumes of a turn without the large or slowly surveyed members, if these would delay the first
+    backup of another member. They stay due, so a backup of the whole set follows.
+    """
     quick = []
     for member in turn:
         is_slow = member.surveyed is None and member.volume.id in slow
@@ -206,8 +232,9 @@ def _without_large(turn: list[_Scheduled], slow: Set[str]) -> list[_Scheduled]:
 def _next_start(
     view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
 ) -> Start | SetStart | None:
-    """Returns the backup that a turn needs, or None if it needs none or cannot begin yet. The surveys and updates
-    that have to come first go into the plan."""
+    """Returns the backup to start for the volumes of a turn, or None if they need none or it cannot begin yet. The
+    surveys and updates that have to come first are added to ``plan``.
+    """
     first = turn[0]
     needs_survey = first.is_default or len(turn) > 1 or (first.latest is None and first.can_survey)
     if not needs_survey:
@@ -223,6 +250,7 @@ def _next_start(
 
 
 def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -> Iterator[list[_Scheduled]]:
+    """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list."""
     joining = {each.volume.id: each for each in scheduled if each.can_join and makes_sets}
     yield from ([each] for each in scheduled if each.volume.id not in joining)
     for volumes in sets.divided(view, [each.volume for each in joining.values()]):
@@ -230,8 +258,11 @@ def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -
 
 
 def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
-    """The volumes that are backed up next, the longest overdue first. Each goes along with any other that is due,
-    and so follows the most frequent schedule, unless it needs a long pause."""
+    """Returns the members of a set that its next backup takes, the longest overdue first.
+
+    Each member goes along with any other member that is due, and so follows the most frequent schedule. Members
+    that need a long pause are left out until one of them is due.
+    """
     # Trying again costs nothing only if no task is paused for long, and no other volume gets a backup by it.
     is_cheap = all(has_snapshots(each.volume.settings) and _has_failed(each.attempt) for each in together)
     by_time = sorted(
@@ -243,11 +274,17 @@ def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Sc
 
 
 def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -> list[sets.SetMember]:
-    """The volumes with their surveys, if any needs a backup and all can have one. All else goes into the plan."""
+    """Returns the volumes of a turn as set members if any of them needs a backup and all can have one, and else an
+    empty list.
+
+    What has to happen first, or instead, is added to ``plan``: missing surveys, changed obstacles, and the renewal
+    of backups whose volumes have not changed.
+    """
     first, volumes = turn[0], [each.volume for each in turn]
     found = [member.surveyed for member in turn if member.surveyed is not None]
     if len(found) < len(turn):
-        # Those that are due soon come along, so that a node's idle volumes end up in one transaction.
+        # Volumes that are due soon are surveyed too, so that one transaction renews the backups of a node's idle
+        # volumes.
         is_soon = first.latest is not None and first.due_at <= now + first.every / 2
         if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
             missing = [member.volume for member in turn if member.surveyed is None]
@@ -269,7 +306,7 @@ def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Backup
                 replace(backup, unchanged_at=at) for backup, (at, _, _) in zip(kept, found, strict=True)
             ]
             return []
-        # Only a new backup records that they show one moment.
+        # Only a new backup can record that the members show one moment, so the smallest member gets one.
         smallest = min(members, key=lambda member: member.survey.size_bytes)
         members = [member._replace(unchanged=None) if member is smallest else member for member in members]
     is_possible = all(m.volume.unprotected in (Obstacle.NONE, Obstacle.BUSY) for m in members if m.is_default)
@@ -277,6 +314,9 @@ def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: Backup
 
 
 def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]) -> Start | SetStart:
+    """Returns the backup of the whole set, or of its first member alone if the node has no room for the temporary
+    copies of all members.
+    """
     first = members[0]
     copied = [each for each in members if each.unchanged is None and not each.volume.settings.size_bytes]
     has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)
@@ -289,8 +329,11 @@ def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]
 
 
 def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
-    """No task is paused for longer than a schedule of its own volumes that is due would pause it. If none would,
-    the pause is short."""
+    """Returns for how long the backup of a set may pause its tasks.
+
+    No task is paused for longer than the leading schedules of its own volumes allow: those with the set's shortest
+    interval, and those that need a long pause. If none of these pauses the task, it gets a short pause at most.
+    """
     limits_s = {each.volume.id: sets.pause_limit_s(each.volume, is_default=each.is_default) for each in turn}
     shortest = min(each.every for each in turn)
     leading = {each.volume.id for each in turn if each.every == shortest or sets.is_slow(each.volume)}
@@ -314,9 +357,10 @@ def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
 
 
 def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
+    """Yields each volume that is to get scheduled backups, with the time at which its next backup is due."""
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts = latest_operations(view, records.BACKUP)
-    # With the lost and the damaged ones, whose replacement is no first backup.
+    # This includes lost and damaged backups, as the backup that replaces them need not wait like a first backup.
     begun = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
     # A volume does not exist until its first task has its image and is created.
     existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
@@ -332,8 +376,8 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
         if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
             latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
             if latest is not None:
-                # Nobody knows how old a redated backup is. And after the restore of one member, a recovery would
-                # take the others back to that backup's set.
+                # Two cases are due at once. The age of a redated backup is unknown. And after the restore of one
+                # member of a set, a recovery would take the other members back to that backup's set.
                 is_restored = bool(latest.backup_set) and volume.is_superseded(latest.fresh_at)
                 is_due = is_restored or latest.fresh_at == latest.redated_at
                 due_at = latest.fresh_at if is_due else latest.fresh_at + every
@@ -352,7 +396,12 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
-    """Leaves out those of replaced data, and those that the next backup would improve on by its place alone."""
+    """Returns the newest of these backups that has the volume's present data and is kept where it should be, or
+    None.
+
+    A backup is out of place if it is not in the volume's S3 store, if it is on the volume's own host although
+    there is another host, or if its node is lost.
+    """
     store = volume.settings.backup_to or next((each.name for each in stores_of(view).stores), "")
 
     def is_in_place(repository: Repository) -> bool:
@@ -367,15 +416,18 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
 
 
 def is_holder_lost(view: View, repository: Repository, now: datetime) -> bool:
-    """Whether the node whose disk has the repository was removed, or is down for longer than a reboot takes."""
+    """Returns whether the node whose disk has the repository was removed, or is down for longer than a reboot
+    takes.
+    """
     if (node := view.nodes.get(repository.node_id)) is None:
         return True
     return node.status.is_away and (node.status.since is None or now >= node.status.since + REPLACE_AFTER)
 
 
 def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Whether a volume without a schedule needs one more backup: its backups are of other data, or all on its
-    own host, as after a move."""
+    """Returns whether a volume without a schedule needs one more backup: its backups are all of replaced data, or
+    all on its own host, as after a move, although there is a better place.
+    """
     if not backups or defaults.has_own_interval(volume):
         return False
     if not of_present_data(volume, backups):
@@ -385,7 +437,9 @@ def _needs_another_backup(view: View, volume: Volume, backups: Sequence[Backup])
 
 
 def own_attempt(volume: Volume, attempts: Mapping[str, Operation]) -> Operation | None:
-    """The volume's entry, unless that is of a removed one with the same name and so the same ID."""
+    """Returns the volume's operation in ``attempts``, or None. An operation from before the volume was created is
+    ignored: it was for a removed volume with the same name, and so the same ID.
+    """
     attempt = attempts.get(volume.id)
     return attempt if attempt is not None and attempt.created_at >= volume.created_at else None
 
@@ -395,6 +449,9 @@ def _has_failed(attempt: Operation | None) -> bool:
 
 
 def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
+    """Returns the earliest time at which the volume's backup may be tried again after a failed or cancelled
+    attempt. Without such an attempt, it is a time in the past.
+    """
     volume, attempt, every = each.volume, each.attempt, each.every
     if attempt is None or attempt.state is OperationState.COMPLETED:
         return volume.created_at
@@ -409,8 +466,12 @@ def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
 
 
 def _first_due_at(view: View, volume: Volume, every: timedelta) -> datetime:
-    """A backup from before the application has set up its files would stand for a whole interval. A volume whose
-    tasks never get healthy, or that has none, may still have data, so it waits no longer than that."""
+    """Returns when a new volume's first backup is due: shortly after all its tasks are healthy, and at the latest
+    one interval after its creation.
+
+    A backup from before the application has set up its files would stand for a whole interval. But a volume whose
+    tasks never get healthy, or that has no tasks, may still have data.
+    """
     slots = (view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id) for claim in volume.claims)
     tasks = [task for slot in slots for task in slot if task.is_wanted and not task.status.state.ended]
     deadline = volume.created_at + every

@@ -1,4 +1,11 @@
-"""Decides which backups make room on a host whose disk fills up, and reports their loss. Pure."""
+"""Decides which backups are deleted on a host whose disk fills up, and reports their loss. Pure.
+
+1. A full host first loses the older half of the backups that another host has too.
+2. If it has no such backups, it loses the older half of the default backups that their volumes can do without.
+3. The default backups that belong only to sets which have thus lost a member go too.
+4. Backups share their data, so only pruning shows how much that frees. The host loses nothing more until it has
+   been pruned, and has had time to report its free space.
+"""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
@@ -19,16 +26,19 @@ from pyswarm.manager.volume_data.backups.sets import SetIndex
 from pyswarm.manager.volume_data.backupstores.choice import free_bytes, is_elsewhere
 from pyswarm.manager.volume_data.operations.steps import EVICTION, completed
 
-#: Nodes do not report smaller changes of their free space, so one that reports this much may have none.
+#: The free space at which a disk counts as full. Nodes do not report smaller changes, so a node that reports this
+#: much may have none.
 FULL_BYTES = 64 * MIB
 #: The time that a node gets to report the space that a pruning has freed.
 REPORT_WITHIN = timedelta(minutes=1)
 
 
 def evicted_backups(view: View, now: datetime) -> list[Backup]:
-    """On each full node, the older half of the backups that another host has too, or else of the default backups
-    that their volumes can do without, and the rest of their sets. Backups share their data, so only pruning shows
-    how much that frees."""
+    """Returns the backups to delete because their nodes' disks are full.
+
+    On each full node, these are the older half of the backups that another host has too, or else of the default
+    backups that their volumes can do without. The spare default backups of their sets go with them.
+    """
     full = [each.id for each in view.nodes.values() if free_bytes(view, each.id) <= FULL_BYTES]
     if not full:
         return []
@@ -49,7 +59,9 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
 
 
 def evict(tx: Transaction) -> None:
-    """Removes some of the ``evicted_backups``. For those that no host has any more, it stores a report."""
+    """Removes as many of the ``evicted_backups`` as fit into the transaction. For the backups that no host has any
+    more, it stores a completed operation whose warning tells the user.
+    """
     lost: dict[str, list[Backup]] = {}
     evicted = evicted_backups(tx.view, tx.now)[: MAX_CHANGES // 2]
     for backup in evicted:
@@ -82,8 +94,12 @@ def also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup] = ()) -> 
 
 
 def _needed(view: View) -> Iterator[str]:
-    """The IDs of each volume's newest backup, of the newest that would outlast its host, and of the one that it
-    was restored from. Backups count by state: one in doubt replaces no good one, but may be all that is left."""
+    """Yields the IDs of the backups that no eviction may take: each volume's newest backup, its newest backup that
+    would outlast its host, and the backup that it was restored from.
+
+    The newest backups are chosen for each state separately: a suspect backup must not replace a good one, but may
+    be all that is left.
+    """
     volumes = {volume.uid: volume for volume in view.volumes.values()}
     alike: dict[tuple[str, BackupState], list[Backup]] = {}
     for backup in records.listed(view):

@@ -1,4 +1,6 @@
-"""Reads what one store has, and writes the records of its backups."""
+"""Reads which backups one store has, and writes their records: the sealed files by which a restored swarm finds
+the backups.
+"""
 
 import hashlib
 from collections.abc import Awaitable, Callable, Iterable
@@ -25,30 +27,34 @@ from pyswarm.manager.volume_data.backupstores.grants import recovery_key_of
 
 log = get_logger("backups")
 
-#: Carries out a request in a repository, with all rights.
+#: A function that carries out a request in a repository, with all rights.
 Send = Callable[[Repository, StoreRequest, bytes], Awaitable[bytes]]
 
-#: A store that lists more files which are no records is not read further.
+#: How many invalid record files a store may list before its scan is given up.
 MAX_INVALID_RECORDS = 1000
 
 
 class StoreInventory:
-    """One S3 store or node's disk. Its methods raise the store's errors, and may be repeated."""
+    """Keeps one S3 store, or one node's disk, in agreement with the managers' list of backups. Its methods raise
+    the store's errors, and may be retried.
+    """
 
     def __init__(self, place: Place, store: Store, clock: Clock, send: Send) -> None:
         self._place = place
         self._store = store
         self._clock = clock
         self._send = send
-        #: The store's records that are replaced or deleted when their backups change.
+        #: The names of the store's record files that are replaced or deleted when their backups change.
         self._names: set[str] = set()
 
     def backups(self) -> list[Backup]:
-        """What the managers know to be in the store, with the removed ones."""
+        """Returns the backups that the managers list for this store, including the removed backups."""
         return [b for b in self._store.view.backups.values() if records.place_of(b.repository) == self._place]
 
     async def scan(self) -> None:
-        """Makes the managers' backups agree with the store."""
+        """Reads the store's records and snapshots, and changes the managers' list of backups to agree with
+        them.
+        """
         keeps_records = self._keeps_records()
         files = await self._read_records() if keeps_records else {}
         await self._take_over(files.values())
@@ -64,12 +70,14 @@ class StoreInventory:
         if changes:
             found, gone = sum(each.old is None for each in changes), sum(each.new is None for each in changes)
             log.info("a store differs from the list of backups", found=found, deleted=gone, all=len(changes))
-        # The other records may be of use yet: their data may be on its way here.
+        # The other records are not deleted, as their data may still be on its way to this store.
         own = {backup.id for backup in self.backups()}
         self._names = {name for name, backup in files.items() if backup.id in own or backup.is_removed}
 
     async def write_records(self) -> None:
-        """Gives each backup its record, and then deletes the outdated ones. Needs a ``scan`` before."""
+        """Writes the missing record files of this store's backups, and then deletes the outdated files. Call
+        ``scan`` first.
+        """
         if not self._keeps_records():
             return
         key, wanted = recovery_key_of(self._store.view), self._wanted()
@@ -89,6 +97,7 @@ class StoreInventory:
         return {record_name(key, backup): backup for backup in self.backups()}
 
     def _as_here(self, backup: Backup) -> Backup:
+        """Returns the backup with this store as the place of its repository."""
         return replace(backup, repository=replace(backup.repository, **self._place._asdict()))
 
     async def _ask_records(self, request: StoreRequest, body: bytes = b"") -> bytes:
@@ -96,8 +105,11 @@ class StoreInventory:
         return await self._send(Repository(volume_id=swarm, **self._place._asdict()), request, body)
 
     async def _read_records(self) -> dict[str, Backup]:
-        """The authentic records, by name. One whose name is as expected is read only if it is the newest of its
-        repository, so that a damaged one is written again where it matters most."""
+        """Returns the backups in the store's authentic record files, by file name.
+
+        A file whose name matches a known backup is downloaded only if that is the newest backup of its repository.
+        So a damaged record is noticed, and written again, where it matters most.
+        """
         key, wanted = recovery_key_of(self._store.view), self._wanted()
         newest = {b.repository: b.id for b in sorted(wanted.values(), key=lambda backup: backup.made_at)}
         files, invalid = {}, 0
@@ -125,7 +137,9 @@ class StoreInventory:
         return found
 
     async def _take_over(self, files: Iterable[Backup]) -> None:
-        """Moves the repositories of gone nodes to this one, if it shows their records or newest snapshots."""
+        """Reassigns to this node the repositories of nodes that are gone, if its disk has their records or their
+        newest snapshots. That happens when a host joins again as a new node.
+        """
         node, recorded = self._store.view.nodes.get(self._place.node_id), {b.repository for b in files}
         for backup in rejoin.stranded_backups(self._store.view):
             if node is None or not rejoin.may_have_brought(node, backup):
@@ -137,7 +151,9 @@ class StoreInventory:
                 log.info("a host has brought backups back", node=node.id, volume=backup.spec.name)
 
     async def _has_snapshot(self, backup: Backup) -> bool:
-        """For backups of release 0.3 that have no record yet. A snapshot's ID is the SHA-256 of its file."""
+        """Returns whether this store has the backup's authentic snapshot file, whose SHA-256 is the snapshot's ID.
+        That identifies backups of release 0.3, which have no record yet.
+        """
         request = StoreRequest("get", "snapshots", backup.snapshot.id)
         try:
             content = await self._send(self._as_here(backup).repository, request, b"")

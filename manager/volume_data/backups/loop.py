@@ -25,13 +25,16 @@ from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 
 log = get_logger("backups")
 
-#: For what depends on tasks, on free space or on how long a node is down.
+#: The longest time between two checks. No event starts a check for changes of tasks or free space, or for how long
+#: a node is down.
 CHECK_INTERVAL_S = 60.0
 _RETRY_S = 10.0
 
 
 class BackupLoop(StoreLoop):
-    """``node_id`` is the leader's own node."""
+    """Starts the scheduled backups that are due, expires and evicts old backups, and starts the pruning of their
+    data. ``node_id`` is the leader's own node.
+    """
 
     name = "backups"
 
@@ -112,7 +115,9 @@ class BackupLoop(StoreLoop):
             self._check_at_s = min(self._check_at_s, due_s)
 
     async def _follow_gaps(self, now: datetime) -> bool:
-        """Returns whether a volume has changed."""
+        """Suspends the retention of volumes whose backups have a gap, and resumes it when that wait is over.
+        Returns whether any volume has changed.
+        """
 
         def follow(tx: Transaction) -> None:
             for volume in list(retention.after_gaps(tx.view, now))[:MAX_CHANGES]:
@@ -125,6 +130,9 @@ class BackupLoop(StoreLoop):
         return has_changed
 
     async def _follow_removals(self) -> None:
+        """Updates the expiry of the backups whose volumes were removed or are back, and removes the backups that
+        have expired.
+        """
         now_s = self.clock.now()
         offset_s = now_s - self.clock.monotonic()
         has_jumped = offset_s - self._offset_s > MAX_SKEW_S
@@ -154,7 +162,9 @@ class BackupLoop(StoreLoop):
             tx.update(updated)
 
     def _begin_backup(self, tx: Transaction) -> tuple[str, ...]:
-        """Returns the volumes' IDs, or none if nothing is due any more."""
+        """Starts one backup that is due, and returns the IDs of its volumes. Returns no IDs if nothing is due any
+        more.
+        """
         for start in self._plan(tx.view, tx.now).starts.values():
             if isinstance(start, SetStart):
                 return create.begin_set(tx, start.members, start.max_pause_s).spec.volumes
@@ -170,7 +180,8 @@ class BackupLoop(StoreLoop):
 def _matters(event: Event) -> bool:
     old, new = event.old, event.new
     if isinstance(old, Volume) and isinstance(new, Volume):
-        return old.replication == new.replication  # each round of a standby changes that
+        # Each round of a standby changes ``replication``, which is no reason for a check.
+        return old.replication == new.replication
     if isinstance(old, Node) and isinstance(new, Node):
         return old.status.state is not new.status.state
     return isinstance(event.obj, Backup | Cluster | Node | Operation | Volume)

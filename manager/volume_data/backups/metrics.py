@@ -16,8 +16,9 @@ from pyswarm.manager.volume_data.backups.protection import of_present_data
 
 
 class BackupMetrics(Collector):
-    """Covers the volumes that have a backup or a schedule. Prometheus may ask on another thread, so this works on
-    copies of the tables' contents."""
+    """The Prometheus collector for the backups of all volumes that have a backup or a schedule. Prometheus may
+    call it on another thread, so it works on copies of the tables' contents.
+    """
 
     def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
         self._store = store
@@ -25,12 +26,14 @@ class BackupMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
-        """Called by Prometheus."""
+        """Returns the present backup metrics, when Prometheus scrapes them."""
         return backup_metrics(self._store.view, self._clock.now())
 
 
 def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
-    """The metrics of the volumes in ``view``."""
+    """Returns three gauges for the volumes in ``view``: the age of the latest backup, the schedule's interval, and
+    whether the latest attempt failed.
+    """
     labels = ("host", "volume")
     age = GaugeMetricFamily(
         "pyswarm_volume_backup_age_seconds", "Age of the latest backup, or else of the volume", labels=labels

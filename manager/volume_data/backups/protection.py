@@ -1,4 +1,4 @@
-"""What users are told about the copies of their data outside its host. Pure."""
+"""Tells users which copies of a volume exist outside its host, or why there are none. Pure."""
 
 from collections.abc import Sequence
 
@@ -27,7 +27,9 @@ OBSTACLES = {
 
 
 def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Protection:
-    """``backups`` are the volume's existing ones."""
+    """Returns which kinds of copies the volume has outside its host, its backup interval, and why it gets no copy,
+    if so. ``backups`` are the volume's good backups (``records.existing``).
+    """
     every_s = defaults.interval_s(view, volume, backups)
     current = of_present_data(volume, backups)
     has = {
@@ -51,7 +53,9 @@ def protection_of(view: View, volume: Volume, backups: Sequence[Backup]) -> Prot
 
 
 def with_protection(view: View, volumes: list[VolumeInfo]) -> list[VolumeInfo]:
-    """The listed volumes with their protection, and the time of the data in their latest backup."""
+    """Returns the listed volumes, each with its copies outside its host and the time of the data in its latest
+    backup.
+    """
     backups = records.by_volume(records.existing(view, view.backups.values()))
 
     def completed(info: VolumeInfo, volume: Volume) -> VolumeInfo:
@@ -70,5 +74,7 @@ def _has_standby(view: View, volume: Volume) -> bool:
 
 
 def of_present_data(volume: Volume, backups: Sequence[Backup]) -> list[Backup]:
-    """Those of the volume's backups that a recovery may choose."""
+    """Returns the volume's backups that a recovery may choose, which excludes the backups of data that was
+    replaced since.
+    """
     return [backup for backup in backups if not volume.is_superseded(backup.fresh_at, backup.original_id)]

@@ -17,12 +17,14 @@ from pyswarm.proto import jobs as actions
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     node_id: str
-    #: By the backups' IDs.
+    #: The IDs of the snapshots to delete, by the IDs of their backups.
     snapshot_ids: dict[str, str]
 
 
 def begin(tx: Transaction, backups: Sequence[Backup], manager_id: str) -> Operation:
-    """Has a manager's node delete backups of one repository."""
+    """Starts the operation in which a manager's node deletes the data of removed backups, which are all in one
+    repository.
+    """
     first = backups[0]
     spec = OperationSpec(
         kind=records.PRUNE,
@@ -37,7 +39,9 @@ def begin(tx: Transaction, backups: Sequence[Backup], manager_id: str) -> Operat
 
 
 def lock_of(backup: Backup) -> str:
-    """What the pruning of a backup's repository has in its spec in place of a volume."""
+    """Returns the lock name that the pruning of the backup's repository has in ``spec.volumes``, in place of a
+    volume's ID.
+    """
     repository = backup.repository
     return f"{repository.store}/{repository.node_id}/{repository.directory}"
 
@@ -48,7 +52,9 @@ def node_of(lock: str) -> str:
 
 
 def next_step(view: View, op: Operation) -> Run:
-    """There is one job, or none if the store or the node that had the repository was removed."""
+    """Returns the job that deletes the snapshots, after which their records are deleted. If the repository's store
+    or node was removed, only the records are deleted.
+    """
     data = steps.data_of(op, _Data)
 
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
@@ -68,5 +74,5 @@ def next_step(view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing is left that the next pruning would not remove."""
+    """Returns no orders, as the next pruning removes whatever a failed pruning has left."""
     return ()

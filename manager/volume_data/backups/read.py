@@ -28,7 +28,9 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 def begin(tx: Transaction, backup: Backup, node_id: str, receiver: StreamEnd, path: str = "") -> Operation:
-    """Has a node send the archive of a backup to the gateway at ``receiver``, whole or one ``path``."""
+    """Starts the operation in which a node sends a backup as an archive to the gateway at ``receiver``. With a
+    ``path``, the archive has only that file or directory.
+    """
     if path:
         _require_path(path)
         steps.require_upgraded(tx.view.nodes.find(node_id), features.REPLACED_VOLUMES)
@@ -45,7 +47,9 @@ def _require_path(path: str) -> None:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """There is one job."""
+    """Returns the job that sends the archive, or waits while the volume's backups are pruned. A complete download
+    also counts as a verification of the backup.
+    """
     data = steps.data_of(op, _Data)
     order = ReadOrder(
         backup=data.backup,
@@ -64,5 +68,5 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """The job cleans up its node."""
+    """Returns no orders, as the job cleans up its own node."""
     return ()

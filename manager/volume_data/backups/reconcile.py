@@ -1,4 +1,10 @@
-"""Decides what the managers change once they have seen what a store has. Pure."""
+"""Decides how the managers' list of backups changes once a backup store has been read. Pure.
+
+1. An unknown backup whose record and snapshot are in the store is added.
+2. A known backup with neither record nor snapshot, in a repository that exists, was removed, and is forgotten.
+3. Any other known backup without its snapshot is missing. If the snapshot returns, the backup is suspect.
+4. A record that is newer than the managers' entry updates that entry, as the swarm may have been restored.
+"""
 
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
@@ -17,26 +23,35 @@ from pyswarm.manager.volume_data.backups import damage
 
 @dataclass(frozen=True)
 class StoreContents:
-    """What a store has. ``records`` are the authentic ones by their backups' IDs, or None in a store that keeps
-    none. ``snapshots`` has the IDs in each repository that exists."""
+    """What a scan has found in a backup store.
+
+    ``records`` has the authentic records by the IDs of their backups, and is None for a store that keeps no
+    records. ``snapshots`` has the snapshot IDs of each repository that exists.
+    """
 
     records: Mapping[str, Backup] | None
     snapshots: Mapping[Repository, Set[str]]
 
     def has(self, backup: Backup) -> bool:
-        """Whether the backup's snapshot is there."""
+        """Returns whether the store has the backup's snapshot."""
         return backup.snapshot.id in self.snapshots.get(backup.repository, ())
 
 
 class CatalogChange(NamedTuple):
-    """A backup as it was known and as it is to be. None is one that the managers do not have."""
+    """A change to the managers' list of backups. ``old`` is None for a backup to add, and ``new`` is None for a
+    backup to delete.
+    """
 
     old: Backup | None
     new: Backup | None
 
 
 def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: datetime) -> list[CatalogChange]:
-    """``known`` are the store's backups from before it was read, as later ones may be absent from ``contents``."""
+    """Returns the changes that make the managers' list of backups agree with a store's ``contents``.
+
+    ``known`` are the store's backups from before its snapshots were listed, as later backups may be absent from
+    ``contents``.
+    """
     can_mark, known_ids = damage.is_supported(view), {backup.id for backup in known}
     updates = (CatalogChange(backup, _updated(backup, contents, now, can_mark=can_mark)) for backup in known)
     unknown = (b for b in (contents.records or {}).values() if b.id not in known_ids and b.id not in view.backups)
@@ -47,6 +62,7 @@ def changes(view: View, known: Sequence[Backup], contents: StoreContents, now: d
 
 
 def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark: bool) -> Backup | None:
+    """Returns a known backup as the store's contents show it to be, or None if it was deleted from the store."""
     record = (contents.records or {}).get(backup.id)
     if record is not None:
         backup = _merged(backup, record, now)
@@ -63,8 +79,11 @@ def _updated(backup: Backup, contents: StoreContents, now: datetime, *, can_mark
 
 
 def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
-    """A record is ahead of a restored swarm. An older one that is put back changes nothing, and neither does
-    one that only seems newer, as a clock was ahead."""
+    """Returns the backup with what its record in the store knows better, as after a restore of the swarm.
+
+    The record's state is taken only if the record is newer, and not from a clock that was ahead. So an old record
+    that somebody puts back cannot change the state. A removal in either of the two counts.
+    """
     backup = replace(backup, redated_at=backup.redated_at or record.redated_at)
     if recency(record) <= recency(backup) or (record.checked_at or EPOCH) > now + timedelta(seconds=MAX_SKEW_S):
         return replace(backup, is_removed=backup.is_removed or record.is_removed)
@@ -78,12 +97,14 @@ def _merged(backup: Backup, record: Backup, now: datetime) -> Backup:
 
 
 def recency(backup: Backup) -> tuple[bool, datetime]:
-    """Orders what is said about one backup, the latest last."""
+    """Returns the key that sorts versions of one backup's record from oldest to newest."""
     return backup.is_removed, backup.checked_at or EPOCH
 
 
 def carry_out(tx: Transaction, change: CatalogChange) -> bool:
-    """Returns False if the backup has changed meanwhile."""
+    """Applies one change to the managers' list of backups. Returns False, and changes nothing, if the backup has
+    changed meanwhile.
+    """
     old, new = change
     if old is None:
         if new is None or new.id in tx.view.backups:

@@ -17,7 +17,7 @@ from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.resources.volume_records.path_stacks import STACKS_LABEL
 from pyswarm.manager.volume_data.operations.steps import Wait, completed, data_of, unfinished
 
-#: The kinds of operations.
+#: The kinds of operations that use repositories of backups.
 KINDS = ("backup", "restore", "replacement", "verification", "download", "pruning", "copy")
 BACKUP, RESTORE, REPLACE, VERIFY, DOWNLOAD, PRUNE, COPY = KINDS
 #: The first step of a copy to a host that has none of the volume's backups.
@@ -26,7 +26,9 @@ _MAX_NAMES = 5
 
 
 class RepositoryUser(msgspec.Struct, frozen=True, kw_only=True):
-    """What the data of all these kinds begins with."""
+    """The fields that name the repositories which an operation uses. The stored data of each operation of
+    ``KINDS`` has them.
+    """
 
     repository: Repository = Repository()
     #: The further volumes of a backup set.
@@ -34,29 +36,33 @@ class RepositoryUser(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Place(NamedTuple):
-    """An S3 store, or else the disk of a node."""
+    """A place where backups are kept: the S3 store of that name, or else the disk of that node."""
 
     store: str = ""
     node_id: str = ""
 
 
 def place_of(repository: Repository) -> Place:
-    """Where a repository is."""
+    """Returns the S3 store or the node that has a repository."""
     return Place(repository.store, repository.node_id)
 
 
 def listed(view: View) -> list[Backup]:
-    """The backups that were not removed, oldest first, with each of their copies."""
+    """Returns the backups that were not removed, oldest first. A backup on two hosts has an entry for each
+    copy.
+    """
     return sorted((b for b in view.backups.values() if not b.is_removed), key=lambda b: (b.made_at, b.id))
 
 
 def existing(view: View, backups: Iterable[Backup]) -> list[Backup]:
-    """Those that protect their volume: not the damaged ones, or those on the disk of a node that was removed."""
+    """Returns the backups that still protect their volume: those that are good, and are in an S3 store or on a
+    node that was not removed.
+    """
     return [b for b in backups if b.is_good and (b.repository.store or b.repository.node_id in view.nodes)]
 
 
 def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
-    """The backups by the ``uid`` of their volume, in their order."""
+    """Groups backups by the ``uid`` of their volume, and keeps their order."""
     found: dict[str, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.repository.volume_id, []).append(backup)
@@ -64,7 +70,7 @@ def by_volume(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
 
 
 def by_original(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
-    """The copies of each backup by the ID that users know, in their order."""
+    """Groups the copies of each backup under the ID that users know, and keeps their order."""
     found: dict[str, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.original_id, []).append(backup)
@@ -72,12 +78,14 @@ def by_original(backups: Iterable[Backup]) -> dict[str, list[Backup]]:
 
 
 def all_copies(view: View, backup: Backup) -> list[Backup]:
-    """The copies of a backup that were not removed, itself among them."""
+    """Returns all copies of a backup that were not removed, including the given copy."""
     return [b for b in view.backups.values() if b.original_id == backup.original_id and not b.is_removed]
 
 
 def distinct(view: View, backups: Iterable[Backup]) -> list[Backup]:
-    """One copy of each backup, in their order: the best to read, and then one that would outlast its volume."""
+    """Returns one copy of each backup, and keeps their order. It prefers a copy that is intact and reachable, and
+    then a copy that is not on its volume's host.
+    """
     homes = {volume.uid: volume.node_id for volume in view.volumes.values()}
 
     def rank(copy: Backup) -> tuple[bool, ...]:
@@ -94,7 +102,7 @@ def distinct(view: View, backups: Iterable[Backup]) -> list[Backup]:
 
 
 def removed(view: View, backups: Iterable[Backup]) -> list[Backup]:
-    """All copies of these backups as they are after their removal."""
+    """Returns all copies of these backups, marked as removed, for the caller to store."""
     copies = by_original(listed(view))
     return [
         replace(copy, is_removed=True) if copy.id == backup.id else dropped(copy)
@@ -104,12 +112,14 @@ def removed(view: View, backups: Iterable[Backup]) -> list[Backup]:
 
 
 def dropped(copy: Backup) -> Backup:
-    """A copy after its removal, which is not that of its backup."""
+    """Returns one copy of a backup marked as dropped: the copy is deleted, but that does not remove the backup's
+    other copies.
+    """
     return replace(copy, is_removed=True, is_dropped=True)
 
 
 def by_repository(backups: Iterable[Backup]) -> dict[Repository, list[Backup]]:
-    """The backups by their repository, in their order."""
+    """Groups backups by their repository, and keeps their order."""
     found: dict[Repository, list[Backup]] = {}
     for backup in backups:
         found.setdefault(backup.repository, []).append(backup)
@@ -117,13 +127,16 @@ def by_repository(backups: Iterable[Backup]) -> dict[Repository, list[Backup]]:
 
 
 def in_repository(view: View, repository: Repository) -> list[Backup]:
-    """Its backups with the removed ones, oldest first."""
+    """Returns the backups in a repository, oldest first, including the removed backups."""
     return sorted((b for b in view.backups.values() if b.repository == repository), key=lambda b: b.made_at)
 
 
 def writable(view: View, repository: Repository, backups: Sequence[Backup] = ()) -> Repository:
-    """The volume's repository in that store which takes the next backup: the latest, unless that is damaged.
-    ``backups`` are all of the volume, if they are at hand."""
+    """Returns the repository in the same place that takes the volume's next backup: its latest generation, or a
+    new generation if that is damaged.
+
+    A caller that has all backups of the volume passes them as ``backups``, which saves a search.
+    """
     first = replace(repository, generation=0)
     own = (b for b in backups or view.backups.values() if replace(b.repository, generation=0) == first)
     generations = (backup.repository.generation + backup.is_repository_damaged for backup in own)
@@ -131,20 +144,24 @@ def writable(view: View, repository: Repository, backups: Sequence[Backup] = ())
 
 
 def is_reachable(view: View, repository: Repository) -> bool:
-    """Whether it is in an S3 store, or on a node that is up."""
+    """Returns whether the repository is in an S3 store, or on a node that is up."""
     node = view.nodes.get(repository.node_id)
     return bool(repository.store) or (node is not None and not node.status.is_away)
 
 
 def nearest_manager(view: View, repository: Repository, leader_id: str) -> str:
-    """The manager whose disk has the repository, or else the leader."""
+    """Returns the ID of the node whose disk has the repository if that is a manager and is up, and else
+    ``leader_id``.
+    """
     holder = view.nodes.get(repository.node_id)
     is_manager = holder is not None and holder.spec.role is NodeRole.MANAGER and not holder.status.is_away
     return repository.node_id if is_manager else leader_id
 
 
 def find_backup(view: View, ref: str) -> Backup:
-    """The best copy of the backup whose ID begins with ``ref``. Raises NotFound and InvalidArgument."""
+    """Returns the best copy of the backup whose ID begins with ``ref``. Raises NotFound, or InvalidArgument if
+    several backups match.
+    """
     known = view.backups.get(ref)
     prefix = known.original_id if known is not None else ref
     found = distinct(view, (backup for backup in listed(view) if ref and backup.original_id.startswith(prefix)))
@@ -161,31 +178,38 @@ def stack_label(labels: dict[str, str]) -> dict[str, str]:
 
 
 def summary(backups: Sequence[Backup]) -> str:
-    """``3 backups of app_data, app_logs``, for messages."""
+    """Returns a text such as ``3 backups of app_data, app_logs``, for messages."""
     names = abridged(sorted({backup.spec.name for backup in backups}), _MAX_NAMES)
     return f"{len(backups)} backup{'s' if len(backups) > 1 else ''} of {names}"
 
 
 def uid_of(op: Operation) -> str:
-    """The ``uid`` of the volume whose backups an unfinished operation uses; empty if it uses none."""
+    """Returns the ``uid`` of the volume whose backups an unfinished operation uses, or an empty text if it uses
+    none.
+    """
     return data_of(op, RepositoryUser).repository.volume_id if op.spec.kind in KINDS else ""
 
 
 def uids_of(operations: Iterable[Operation]) -> set[str]:
-    """As ``uid_of``, with all volumes of a backup set."""
+    """Returns the ``uid`` of each volume whose backups these unfinished operations use, including all members of
+    backup sets.
+    """
     return {each.volume_id for each in repositories_of(operations)}
 
 
 def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
-    """The repositories that unfinished operations use."""
+    """Returns the repositories that these unfinished operations use."""
     users = (data_of(op, RepositoryUser) for op in operations if op.spec.kind in KINDS)
     return [each.repository for user in users for each in (user, *user.others)]
 
 
 def wait_for_pruning(view: View, op: Operation) -> Wait | None:
-    """Pruning moves data within a repository, so nothing else runs there meanwhile. It starts only when nothing
-    does (``schedule.due_prunings``). A backup also waits while a copy creates a repository, which two restics
-    would give two keys."""
+    """Returns a ``Wait`` if the operation must not use its repositories yet, and else None.
+
+    Pruning moves data within a repository, so other operations on the volume's backups wait for it. It starts only
+    while none of them runs (``schedule.due_prunings``). A backup also waits while a copy creates a repository, as
+    two restic processes would give that repository two keys.
+    """
     uids, running = uids_of([op]), unfinished(view)
     if uids & uids_of(other for other in running if other.spec.kind == PRUNE):
         return Wait("the deletion of old backups")
@@ -194,8 +218,9 @@ def wait_for_pruning(view: View, op: Operation) -> Wait | None:
 
 
 def awaiting_records(view: View) -> dict[Place, list[str]]:
-    """The IDs of the operations that end once a store has their backups' records. Until then, a restored swarm
-    would not find those backups."""
+    """Returns, by store, the IDs of the backup operations that only wait for their records to be written there.
+    Until then, a restored swarm would not find those backups.
+    """
     waiting: dict[Place, list[str]] = {}
     for op in unfinished(view):
         if op.spec.kind == BACKUP and op.is_committed:
@@ -204,7 +229,9 @@ def awaiting_records(view: View) -> dict[Place, list[str]]:
 
 
 def finish(operation_ids: Sequence[str], error: str, tx: Transaction) -> None:
-    """Ends such operations. ``error`` says why the records could not be written."""
+    """Completes the backup operations that waited for their records to be written. An ``error`` says why the
+    records could not be written, and becomes a warning.
+    """
     warnings = (
         (f"a restored swarm will not find this backup until its record is written: {error}",) if error else ()
     )

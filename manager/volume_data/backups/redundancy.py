@@ -1,6 +1,13 @@
 """Decides which backups on the disks of nodes are copied to a second host, and which copies are dropped. Pure.
 
-Each copy is a ``Backup`` of its own, so that stores, pruning and verification treat it like any other.
+1. Each backup that is not in an S3 store is kept on two hosts. A host that only reboots still counts.
+2. The swarm runs one copy at a time. The loop starts none during a drain, or for a volume whose backups an
+   operation uses.
+3. A copy waits a little, so that it takes several backups of a volume together.
+4. A copy leaves the room that backups need (``room.py``), unless it saves backups from a node that is drained.
+5. Once a backup is good on two hosts that are up, its damaged copies and those on further hosts are dropped.
+
+Each copy is a ``Backup`` of its own, so that stores, pruning and verification treat it like any other backup.
 """
 
 import hashlib
@@ -23,27 +30,35 @@ from pyswarm.manager.volume_data.backupstores.choice import free_bytes, keeps_ba
 from pyswarm.manager.volume_data.operations.steps import DRAIN, unfinished
 
 HOSTS = 2
-#: How long a backup waits for further ones of its volume. The next run of a schedule is worth a longer wait.
+#: How long a backup waits to be copied together with later backups of its volume. A scheduled backup may wait
+#: longer, for the next run of its schedule.
 COPY_AFTER, COPY_SCHEDULED_AFTER = timedelta(seconds=30), timedelta(minutes=10)
 RETRY_AFTER = timedelta(minutes=10)
 MAX_BATCH = 50
 
 
 class Batch(NamedTuple):
-    """Backups of one repository, newest first, and the repository that gets them."""
+    """The backups that one operation copies, which are from one repository and newest first, and the repository
+    that gets them.
+    """
 
     backups: Sequence[Backup]
     target: Repository
 
 
 def lock_of(volume_id: str, node_id: str = "") -> str:
-    """What a copy has in its spec in place of a volume: once without its target, and once with it."""
+    """Returns a lock name that an operation which copies a volume's backups has in ``spec.volumes``. The operation
+    has two: one without ``node_id``, and one with its target node.
+    """
     return f"copy/{volume_id}/{node_id}"
 
 
 def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Batch | None:
-    """Returns what to copy now. The swarm runs one copy at a time, and lets drains and all else go first. The
-    copy leaves room for the backups in ``needs``."""
+    """Returns the backups to copy to a second host now, or None.
+
+    The swarm runs one copy at a time, and lets drains and other operations on the volume's backups go first. The
+    copy leaves room for the backups in ``needs``.
+    """
     running = unfinished(view)
     if any(op.spec.kind in (records.COPY, DRAIN) for op in running):
         return None
@@ -69,7 +84,9 @@ def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Ba
 
 
 def on_one_host(view: View, now: datetime) -> list[Backup]:
-    """The backups that can be read, and that the loss of one host would take."""
+    """Returns one readable copy of each backup that only a single host has, and that would be lost with that
+    host.
+    """
     found: list[Backup] = []
     for copies in _on_disks(view):
         counted = [b for b in copies if b.may_be_intact and not is_holder_lost(view, b.repository, now)]
@@ -79,7 +96,7 @@ def on_one_host(view: View, now: datetime) -> list[Backup]:
 
 
 def only_on(view: View, node_id: str, leaving: Set[str] = frozenset()) -> list[Backup]:
-    """The node's backups that have no good copy on another node that is up, and is not ``leaving``."""
+    """Returns the node's backups that have no good copy on another node that is up and is not ``leaving``."""
     found: list[Backup] = []
     for copies in _on_disks(view):
         if not _good_hosts(view, copies) - {node_id, *leaving}:
@@ -88,8 +105,11 @@ def only_on(view: View, node_id: str, leaving: Set[str] = frozenset()) -> list[B
 
 
 def batch_for_drain(view: View, node_id: str) -> Batch | None:
-    """What to copy next from a node that is drained. Other drained nodes may be retired too, so their copies count
-    only if no active node has room."""
+    """Returns the backups to copy next from a node that is being drained, or None if none need copying or no node
+    has room.
+
+    Other drained nodes may be retired too, so their copies count only if no active node has room.
+    """
     leaving = _leaving(view)
     for avoided in (leaving, set()):
         for sources in records.by_repository(only_on(view, node_id, avoided)).values():
@@ -99,7 +119,9 @@ def batch_for_drain(view: View, node_id: str) -> Batch | None:
 
 
 def surplus_copies(view: View) -> Iterator[Backup]:
-    """Of each backup that is good on two hosts that are up: the damaged copies, and those on further hosts."""
+    """Yields the copies to drop. Of each backup that is good on two hosts that are up, these are the damaged
+    copies and the copies on further hosts.
+    """
     homes, leaving = {volume.uid: volume.node_id for volume in view.volumes.values()}, _leaving(view)
     groups = _on_disks(view)
     newest = {each.repository.volume_id: copies for copies in groups for each in copies}
@@ -167,7 +189,7 @@ def _batch(
 
 
 def _on_disks(view: View) -> list[list[Backup]]:
-    """The copies of each backup that is not in an S3 store, oldest backup first."""
+    """Returns a list of copies for each backup that is not in an S3 store, oldest backup first."""
     return list(records.by_original(b for b in records.listed(view) if not b.repository.store).values())
 
 
@@ -180,7 +202,7 @@ def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
 
 
 def _leaving(view: View) -> set[str]:
-    """The nodes that are drained, or are being drained."""
+    """Returns the IDs of the nodes that are drained, or are being drained."""
     draining = {each for op in unfinished(view) if op.spec.kind == DRAIN for each in op.spec.volumes}
     return draining | {each.id for each in view.nodes.values() if is_retiring(each)}
 

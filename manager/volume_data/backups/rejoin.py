@@ -1,4 +1,4 @@
-"""Decides which backups a host has brought back that has left the swarm and joined again as a new node. Pure."""
+"""Decides which backups a host has brought back when it leaves the swarm and joins again as a new node. Pure."""
 
 from msgspec.structs import replace
 
@@ -11,17 +11,21 @@ from pyswarm.manager.volume_data.backups import records
 
 
 def stranded_backups(view: View) -> list[Backup]:
-    """The newest backup of each repository on the disk of a node that is gone."""
+    """Returns the newest backup of each repository on the disk of a node that is down or was removed."""
     on_disks = (backup for backup in records.listed(view) if backup.repository.node_id)
     return list({b.repository: b for b in on_disks if is_gone(view, b.repository.node_id)}.values())
 
 
 def may_have_brought(node: Node, backup: Backup) -> bool:
-    """Nodes that were there before are other hosts, and may have read the backup's files."""
+    """Returns whether the node joined after the backup was made, so that it may be the backup's host under a new
+    ID. An older node is another host, and may have copied the backup's files while it could read them.
+    """
     return node.created_at > backup.created_at
 
 
 def move_backups(repository: Repository, node_id: str, tx: Transaction) -> None:
-    """Notes for some of a repository's backups that they are on that node."""
+    """Records that a repository's backups are on the node ``node_id``, for as many backups as fit into the
+    transaction. No data is moved.
+    """
     for backup in records.in_repository(tx.view, repository)[:MAX_CHANGES]:
         tx.update(replace(backup, repository=replace(repository, node_id=node_id)))

@@ -1,12 +1,13 @@
-"""The operation that gives an existing volume other data: restores it beside the volume, stops the tasks, swaps
-the two, and starts the tasks. The record keeps its ``uid`` and settings, and the replaced data becomes a volume of
-its own. Pure.
+"""The operation that gives an existing volume other data. Pure.
 
-If the volume's node is gone, another node gets the data and the record. As a part of a project's restore, it waits
-before the stop, before the swap and after it, so that all volumes take these steps together.
+It restores the new data beside the volume, stops the tasks, swaps the two, and starts the tasks.
 
-A mount point has its new data restored inside itself, where its tasks could change that. The entrypoints of many
-images give every file there to their own user. So its tasks stop first.
+1. The volume's record keeps its ``uid`` and settings. The replaced data becomes a volume of its own.
+2. If the volume's node is gone, another node gets the data and the record.
+3. As a *part* of a project's restore, the operation waits before the stop, before the swap and after it, so that
+   all volumes take these steps together.
+4. A mount point has its new data restored inside itself, where its tasks could change that data: the entrypoints
+   of many images give every file there to their own user. So its tasks stop first.
 """
 
 import posixpath
@@ -62,24 +63,25 @@ STOPPING: Final = "stopping its tasks"
 SWAPPING: Final = "swapping"
 CLEARING: Final = "clearing the outdated standby"
 STARTING: Final = "starting its tasks"
-#: Where a part waits.
+#: The steps at which a part of a project's restore waits for the other parts.
 STAGED: Final = "restored"
 CHECKED: Final = "ready to swap"
 
-#: A swap that a node did not confirm may have happened, so it is asked again. Time in which it is down is free.
+#: How often a node is asked to swap, as a swap that it did not confirm may have happened. Waiting for a node that
+#: is down uses up no attempt.
 MAX_SWAP_ATTEMPTS = 3
-#: Leaves room for a suffix in a volume's name.
+#: How much of a volume's name is used in derived names, which leaves room for a suffix.
 _MAX_STEM_CHARS = 230
 _MAX_NAME_CHARS = 255
 _MAX_FILE_STEM_BYTES = 220
 
 
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
-    #: Changes with the swap if another node gets the volume.
+    #: The volume's ID, which changes with the swap if another node gets the volume.
     volume_id: str
     node_id: str
     swap: Swap
-    #: Neither is set if the data is that of another volume.
+    #: The source of the new data. Neither ``backup`` nor ``sender`` is set if the source is another volume.
     backup: Backup | None = None
     sender: StreamEnd | None = None
     swap_attempts: int = 0
@@ -88,7 +90,7 @@ class _Data(records.RepositoryUser, frozen=True, kw_only=True):
 
 
 class ReplacementPlan(NamedTuple):
-    """A replacement that nothing is known to stand in the way of."""
+    """A checked plan to replace a volume's data: from which source, and on which node."""
 
     volume: Volume
     #: A backup, the archive that a gateway sends, or another volume, which then gets the replaced data.
@@ -109,10 +111,12 @@ def plan(
     reserved_bytes: int = 0,
     shared: Node | None = None,
 ) -> ReplacementPlan:
-    """Returns how the volume gets the data of ``source``. Raises FailedPrecondition.
+    """Checks that the volume's data can be replaced by that of ``source``, and returns the plan. Raises
+    FailedPrecondition if it cannot.
 
     ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the volume's group.
-    ``reserved_bytes`` is what other paths of the same restore need of the volume's disk."""
+    ``reserved_bytes`` is what other paths of the same restore need of the volume's disk.
+    """
     name, is_in_place = volume.spec.name, not is_gone(view, volume.node_id)
     size_bytes = room_for(source) + reserved_bytes
     node = _node_for(view, volume, named, shared, reports, size_bytes)
@@ -134,7 +138,7 @@ def plan(
 
 
 def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
-    """Starts a replacement."""
+    """Starts the operation that replaces a volume's data as planned."""
     volume, source, node, location, is_mount_point = planned
     name = volume.spec.name
     if isinstance(source, Volume):
@@ -166,13 +170,16 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
     title = on_host(tx.view.nodes.display_name(node.id), name)
     spec = OperationSpec(kind=records.REPLACE, name=title, labels=stack, volumes=tuple(locked))
     running = steps.running_on(tx.view, volume.id)
-    # Whatever waits for the lost node cannot succeed. A failover or a recovery can.
+    # An operation that waits for the lost node cannot succeed, and is interrupted. A failover or a recovery can
+    # succeed.
     is_stuck = running is not None and is_gone(tx.view, volume.node_id) and not _is_rescue(running, volume)
     return steps.begin(tx, spec, data, PREPARING, preempt=is_stuck)
 
 
 def time_in_name(at: datetime) -> str:
-    """How the name of replaced data says when its replacement began."""
+    """Returns the timestamp with which the name of replaced data ends, for a replacement that began at that
+    time.
+    """
     return f"{at:%Y%m%d-%H%M%S}"
 
 
@@ -185,7 +192,9 @@ def _kept_name(stem: str, time: str) -> str:
 
 
 def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
-    """Returns the volume with the data that was replaced at that time, if the volume's node has one."""
+    """Returns the volume that keeps the data which was replaced at ``time`` (a result of ``time_in_name``), or
+    None if the volume's node has no such data.
+    """
     location = volume.real_path or volume.spec.name
     for stem in (location, kept_stem(location, is_mount_point=True)):
         if (kept := view.volumes.get(volume_id(volume.node_id, _kept_name(stem, time)))) is not None:
@@ -194,6 +203,7 @@ def replaced_data(view: View, volume: Volume, time: str) -> Volume | None:
 
 
 def _is_rescue(op: Operation, lost: Volume) -> bool:
+    """Returns whether the operation brings a lost volume back on another node."""
     if op.spec.kind == records.REPLACE:
         return steps.data_of(op, _Data).node_id != lost.node_id
     return op.spec.kind in (records.RESTORE, "failover")
@@ -202,8 +212,10 @@ def _is_rescue(op: Operation, lost: Volume) -> bool:
 def _node_for(
     view: View, volume: Volume, named: Node | None, shared: Node | None, reports: PathReports, size_bytes: int
 ) -> Node:
-    """Returns the volume's own node. If that is gone: the ``named`` or ``shared`` node, or else the best node on
-    which its tasks can run."""
+    """Returns the node that gets the new data, which is the volume's own node. If that is gone, it is the
+    ``named`` or ``shared`` node, or else the best node on which the volume's tasks can run. Raises
+    FailedPrecondition.
+    """
     name, hostname = volume.spec.name, hostname_of(view, volume)
 
     def refusal_of(node: Node) -> RestoreRefusal | None:
@@ -277,7 +289,7 @@ def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> N
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """What to do now."""
+    """Returns the next step of a replacement, or what it waits for."""
     if op.spec.parent and op.step in (STAGED, CHECKED, STARTING):
         parent = view.operations.get(op.spec.parent)
         if parent is not None and parent.state is OperationState.RUNNING:
@@ -297,14 +309,16 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def continued(op: Operation) -> Operation:
-    """A part that is ``STAGED`` or ``CHECKED``, at its next step."""
+    """Returns a replacement that waits at ``STAGED`` or ``CHECKED``, advanced to its next step."""
     if op.step == STAGED:
         return _after_stop(op, steps.data_of(op, _Data))
     return advanced(op, SWAPPING, is_committed=True)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Removes the restored data unless it has become the volume's."""
+    """Returns the order that removes the restored data, unless that has not been written yet or has become the
+    volume's data.
+    """
     data = steps.data_of(op, _Data)
     return [] if op.step in (PREPARING, CLEARING, STARTING) else [_order(data, actions.DISCARD_REPLACEMENT)]
 
@@ -330,6 +344,9 @@ def _after_stop(op: Operation, data: _Data) -> Operation:
 
 
 def _staged(op: Operation, data: _Data) -> Operation:
+    """Returns the operation once it is ready to stop its tasks. A part of a project's restore waits here for the
+    other parts.
+    """
     return advanced(op, STAGED) if op.spec.parent else _after_stop(op, data)
 
 
@@ -349,6 +366,10 @@ def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wa
 
 
 def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
+    """Returns the step in which the node checks that it can swap. A replacement by itself can no longer be
+    cancelled after that.
+    """
+
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         volume = _volume(tx.view, data)
         if volume.node_id != data.node_id:
@@ -379,6 +400,9 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
 
 
 def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) -> Operation:
+    """Stores the volume with its new data and the volume that keeps the replaced data, and returns the operation
+    at its next step.
+    """
     before, name = _volume(tx.view, data), data.swap.name
     volume = replace(
         before,
@@ -426,7 +450,9 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
 
 
 def _without_standby(before: Volume, data: _Data, former: FormerData) -> Replication:
-    """The standby has the replaced data, so it no longer counts."""
+    """Returns the volume's replication state after the swap: the next epoch, and no current standby, as the
+    standby still has the replaced data.
+    """
     old = before.replication
     new = Replication(epoch=max(data.swap.epoch, old.epoch))
     if old.synchronous is None or before.node_id != data.node_id:
@@ -438,7 +464,9 @@ def _without_standby(before: Volume, data: _Data, former: FormerData) -> Replica
 
 
 def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
-    """Tasks may have waited because the data was lost. The scheduler says again what still holds them."""
+    """Clears the errors of the volume's pending tasks, which may have waited because the data was lost. The
+    scheduler reports again whatever still holds them up.
+    """
     for claim in volume.claims:
         for task in list(tx.view.tasks.by_slot(claim.service_id, claim.slot)):
             if task.is_wanted and not task.is_placed and task.status.err:
@@ -446,7 +474,9 @@ def _forget_obstacles(tx: Transaction, volume: Volume) -> None:
 
 
 def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | None, former: FormerData) -> None:
-    """Stores the volume with the replaced data, so that its size counts and it is known while its node is down."""
+    """Stores a record of the volume that keeps the replaced data, so that its size counts and it is known while
+    its node is down.
+    """
     size_bytes, file_system = before.settings.size_bytes, before.settings.file_system
     if other is not None and former is FormerData.MISSING:
         tx.delete(other)
@@ -466,8 +496,11 @@ def _record_kept(tx: Transaction, data: _Data, before: Volume, other: Volume | N
 
 
 def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Run:
-    """Deletes the standby, which makes room for the next one, or keeps it as an ordinary volume. If its node does
-    not answer, ``standby.decisions`` sees to it later."""
+    """Returns the step that deletes the outdated standby, to make room for a new standby. If it may be the last
+    copy of the replaced data, it is kept as an ordinary volume instead.
+
+    If the standby's node does not answer, ``standby.decisions`` deals with the copy later.
+    """
     following, node_id = advanced(op, STARTING), data.standby_node_id
     if is_gone(view, node_id):
         return Run((), lambda _tx, _results: following)
@@ -489,6 +522,9 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
 
 
 def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | Wait:
+    """Waits until the volume's tasks run, and then completes the operation. A task that cannot start only causes a
+    warning.
+    """
     warnings = list(op.warnings)
     for claim in volume.claims:
         tasks = view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id)

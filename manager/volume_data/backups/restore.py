@@ -55,9 +55,10 @@ def begin(
     *,
     replaces: str = "",
 ) -> Operation:
-    """Starts a restore from a backup, or from the archive that the gateway at ``source`` sends.
+    """Starts the operation that makes a new volume on ``node`` from a backup, or from the archive that the gateway
+    at ``source`` sends.
 
-    ``replaces`` is the ID of a lost volume of the same name, whose slots and ``uid`` the new one gets.
+    ``replaces`` is the ID of a lost volume of the same name, whose slots and ``uid`` the new volume gets.
     """
     steps.require_upgraded(node)
     require_paths(tx.view, node, [spec.name])
@@ -80,7 +81,8 @@ def begin(
         tx.update(replace(volume, version=present.version))
     else:
         raise AlreadyExists(f"volume {name} already exists: choose another name, or add --replace")
-    # Only now may the tasks that wait for a failed attempt on another node lose its record.
+    # The record of a failed attempt on another node has kept tasks waiting. They now wait for the new record
+    # instead.
     for other in [] if replaces else tx.view.volumes.named(spec.name):
         if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
             tx.delete(other)
@@ -95,13 +97,17 @@ def begin(
 
 
 def begin_recovery(tx: Transaction, lost: Volume, backup_id: str, node_id: str) -> Operation:
-    """Starts to replace a lost volume by one of its backups, on another node."""
+    """Starts the operation that restores one of a lost volume's backups on another node, in place of that
+    volume.
+    """
     backup, node = records.find_backup(tx.view, backup_id), tx.view.nodes.find(node_id)
     return begin(tx, backup, lost.spec, lost.settings, node, replaces=lost.id)
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """There is one job, unless the node still has a volume of that name which was given up."""
+    """Returns the job that restores the volume. If the node still has outdated or given-up data of that name, a
+    job that renames this data comes first.
+    """
     data = steps.data_of(op, _Data)
     volume = data.volume
     if op.step == _SETTING_ASIDE and (removed := given_up_on(view, volume.node_id, volume.spec.name)):
@@ -125,7 +131,9 @@ def _set_aside(op: Operation, removed: RemovedVolume) -> Run:
 
 
 def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Backup | StreamEnd | None) -> Order:
-    """Has a node create the order's volume from ``source``."""
+    """Returns the job with which a node creates the order's volume from ``source``: a backup, or an archive on a
+    stream.
+    """
     if isinstance(source, Backup):
         access = grant(view, source.repository, node_id, RepositoryAccess.READ, op.id)
         order = replace(order, backup=ReadOrder(backup=source, grant=access))
@@ -135,19 +143,25 @@ def job(view: View, op: Operation, node_id: str, order: RestoreOrder, source: Ba
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Removes the volume from its node, if this operation has made it."""
+    """Returns the order that removes the volume from its node, if this operation has made it."""
     volume = steps.data_of(op, _Data).volume
     return [Order.of(volume.node_id, actions.DISCARD_RESTORE, volume.spec.name)]
 
 
 def _passes_over_copy(tx: Transaction, lost: Volume, backup: Backup) -> bool:
-    """Whether a newer copy could not be used. It has writes that the volume will lack, so it has to be kept, and
-    must not count as a copy any more."""
+    """Returns whether the lost volume has a newer copy than the restored backup, and the managers can store that.
+
+    Such a copy has writes that the volume will lack. So it has to be kept, but must no longer count as a copy of
+    the volume.
+    """
     has_newer = any(copy.at > backup.fresh_at for copy in copies_of(tx.view, lost))
     return has_newer and tx.can_store(features.REPLACED_VOLUMES)
 
 
 def _restored(tx: Transaction, op: Operation, data: _Data) -> Operation:
+    """Stores that the volume has its data, and completes the operation. After a recovery, the new volume takes
+    over the identity and the slots of the lost volume.
+    """
     volume, lost = tx.view.volumes.get(data.volume.id), tx.view.volumes.get(data.replaces)
     if volume is None:
         raise FailedPrecondition(f"volume {op.spec.name} was removed meanwhile")

@@ -1,4 +1,15 @@
-"""Decides which backups expire. Pure."""
+"""Decides which backups expire. Pure.
+
+1. A volume's keep rules (``backup_keep``, such as ``7d,4w``) apply to its scheduled backups, and only while it has
+   a schedule.
+2. A worse backup never pushes out a better backup. So the rules also apply to the good backups alone, and the
+   newest backup on another host stays.
+3. The rules also apply to the sets that two volumes share, so that backups of one moment stay together.
+4. The backups that a deployment in the history names stay. Other backups from before deployments expire, unless
+   they are a volume's newest.
+5. A gap in a volume's backups may mean that the clock has jumped, so its retention waits for a day.
+6. Backups that nobody has asked for expire a week after their volume was removed.
+"""
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
@@ -15,9 +26,10 @@ from pyswarm.manager.volume_data.backups.sets import SetIndex
 from pyswarm.manager.volume_data.backupstores.choice import is_elsewhere
 
 KEEP_AFTER_REMOVAL = timedelta(days=7)
-#: The leader looks every minute. What it finds later than this was missed: the clock has jumped, or no leader ran.
+#: How late a backup or an expiry may be before it counts as missed. The leader checks every minute, so the clock
+#: must then have jumped, or no leader ran.
 MISSED_AFTER = timedelta(hours=1)
-#: After a gap in a volume's schedule, this is the time to correct a clock before retention goes by it.
+#: How long retention waits after a gap in a volume's backups, which leaves time to correct a wrong clock.
 WAIT_AFTER_GAP = timedelta(days=1)
 #: A deployment gets this long to enter its backups into the history.
 _RECORDED_WITHIN = timedelta(minutes=5)
@@ -26,7 +38,9 @@ _MAX_HELD = 500
 
 
 def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
-    """The volumes with a schedule, each with its scheduled backups and its interval in seconds."""
+    """Yields the volumes that have a schedule and scheduled backups, each with those backups and its interval in
+    seconds.
+    """
     backups = records.by_volume(records.distinct(view, (b for b in records.listed(view) if b.is_scheduled)))
     for volume in view.volumes.values():
         if (own := backups.pop(volume.uid, None)) and (every_s := defaults.interval_s(view, volume, own)):
@@ -34,8 +48,12 @@ def _under_retention(view: View) -> Iterator[tuple[Volume, list[Backup], int]]:
 
 
 def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
-    """The volumes whose retention begins to wait, as their schedule has a gap, or no longer does. If the clock has
-    jumped, their next backup only seems to be of a new day or week, and must not push out an older one."""
+    """Yields, with the new ``retention_waits_until``, each volume whose retention has to wait because its backups
+    have a gap, or whose wait is over.
+
+    If the clock has jumped, the volume's next backup only seems to be of a new day or week, and must not push out
+    an older backup.
+    """
     for volume, own, every_s in _under_retention(view):
         has_gap = now > max(backup.fresh_at for backup in own) + timedelta(seconds=every_s) + MISSED_AFTER
         until, new_until = volume.retention_waits_until or EPOCH, now + WAIT_AFTER_GAP
@@ -47,7 +65,9 @@ def after_gaps(view: View, now: datetime) -> Iterator[Volume]:
 
 
 def expired_backups(view: View) -> list[Backup]:
-    """The scheduled backups that retention drops. Those of a volume that is gone, or has no schedule, stay."""
+    """Returns the scheduled backups that their volumes' keep rules no longer keep. The backups of a volume that is
+    gone, or has no schedule, stay.
+    """
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
     replaced_at = {each.uid: each.replacement.at for each in view.volumes.values() if each.replacement is not None}
     for volume, own, every_s in _under_retention(view):
@@ -60,8 +80,11 @@ def expired_backups(view: View) -> list[Backup]:
 
 
 def past_deployments(view: View, now: datetime) -> list[Backup]:
-    """The backups of deployments that have left the history. A volume's newest stays, as does the one that it was
-    restored from, and the rest of their sets."""
+    """Returns the backups that were made before deployments and have expired, as no deployment in the history
+    names them.
+
+    A volume's newest backup stays, as do the members of its newest set and the backup that it was restored from.
+    """
     made = [backup for backup in records.listed(view) if backup.is_for_deployment]
     if not made:
         return []
@@ -74,8 +97,11 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
 
 
 def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
-    """A backup that is lost or damaged takes no good one's place, nor one on the volume's host that of the last
-    one elsewhere, nor one of replaced data that of the restored one."""
+    """Returns the IDs of the backups that the volume's keep rules keep.
+
+    A lost or damaged backup does not push out a good backup, and the newest backup on another host always stays.
+    After a restore, the restored backup and the earlier history stay until two newer backups exist.
+    """
     good, keep = records.existing(view, backups), volume.settings.backup_keep
     kept = _kept_by_rules(backups, keep)
     if len(good) < len(backups):
@@ -83,15 +109,19 @@ def _kept(view: View, volume: Volume, backups: Sequence[Backup]) -> set[str]:
     elsewhere = [b.original_id for b in good if is_elsewhere(view, b.repository, volume.node_id)]
     if volume.replacement is not None:
         earlier = [backup for backup in good if volume.is_superseded(backup.fresh_at)]
-        # The backup that follows a restore at once is an extra one, and the user may still want another of these.
+        # The backup that follows a restore at once is an extra backup, and the user may still want to try another
+        # earlier backup.
         if len(good) - len(earlier) <= 1:
             kept |= {volume.replacement.backup_id, *_kept_by_rules(earlier, keep)}
     return kept.union(elsewhere[-1:])
 
 
 def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: int) -> set[str]:
-    """A member of sets may follow a more frequent schedule, which must not shorten its history. So the rules also
-    apply to the last backup of each of its own intervals."""
+    """Returns the IDs that the keep rules keep when they see only the last backup of each of the volume's own
+    intervals. Empty unless the volume has backups in sets.
+
+    A member of a set may follow a more frequent schedule, which must not shorten its history.
+    """
     if not any(backup.backup_set for backup in backups):
         return set()
     last = {backup.started_at.timestamp() // every_s: backup for backup in backups}
@@ -99,15 +129,18 @@ def _kept_at_own_interval(volume: Volume, backups: Sequence[Backup], every_s: in
 
 
 def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, datetime]) -> set[str]:
-    """The rules also apply to the sets that the volume shares with each other one. So members with the same rules
-    keep the same sets, however often each has changed or was backed up without the other."""
+    """Returns the IDs of the volume's backups that the keep rules keep when they are applied to the sets that it
+    shares with each other volume.
+
+    So members with the same rules keep the same sets, however often each has changed or was backed up alone.
+    """
     shared: dict[str, dict[datetime, list[Backup]]] = {}
     for at, members in index.of_volume(volume.uid):
         for uid in members.keys() - {volume.uid}:
             shared.setdefault(uid, {})[at] = members[volume.uid]
     alike = {tuple(times): times for times in shared.values()}
     for uid in shared.keys() & replaced_at.keys():
-        # The set that follows the other one's restore is an extra one, and this volume may be restored next.
+        # The set that follows the other volume's restore is an extra set, and this volume may be restored next.
         earlier = {at: backups for at, backups in shared[uid].items() if at < replaced_at[uid]}
         if len(shared[uid]) - len(earlier) <= 1:
             alike[tuple(earlier)] = earlier
@@ -116,7 +149,9 @@ def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, dat
 
 
 def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:
-    """Either date of a redated backup may be the right one, so the rules apply to both."""
+    """Returns the IDs of the backups that the rules in ``keep`` keep. A backup that was redated, as its time was
+    in the future, counts with both dates, because either may be right.
+    """
     made = kept_times([backup.made_at for backup in backups], keep)
     is_redated = any(backup.redated_at is not None for backup in backups)
     started = kept_times([backup.started_at for backup in backups], keep) if is_redated else made
@@ -131,11 +166,12 @@ def after_removals(
     checked_at: datetime = EPOCH,
     has_jumped: bool = False,
 ) -> Iterator[Backup]:
-    """The backups that nobody has asked for, and that change because their volume was removed, is back, or has
-    been gone for a week. That week begins again if the clock ``has_jumped`` or evidently was wrong, and unless
-    this leader saw it end: it has last looked at ``checked_at``.
+    """Yields the changed records of backups that expire with their volume, because the volume was removed, is
+    back, or has been gone for a week.
 
-    A missing record is no removal: a restored swarm finds backups of volumes that it has never known.
+    The week begins again if the clock ``has_jumped`` or evidently was wrong, or if it ended before this leader's
+    last check at ``checked_at``. Only the volumes in ``removed_uids`` count as removed, as a restored swarm finds
+    backups of volumes that it has never known.
     """
     uids, in_a_week = {volume.uid for volume in view.volumes.values()}, now + KEEP_AFTER_REMOVAL
     for backup in view.backups.values():

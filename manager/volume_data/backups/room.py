@@ -28,7 +28,9 @@ PRUNED_WITHIN = timedelta(minutes=10)
 
 
 class NeededRoom(NamedTuple):
-    """A backup that needs room. It only adds the changes to a ``previous`` backup."""
+    """A volume's next backup, for which disk space is needed. With a ``previous`` backup, it only adds the changes
+    to that backup's repository.
+    """
 
     volume: Volume
     size_bytes: int
@@ -36,7 +38,9 @@ class NeededRoom(NamedTuple):
 
 
 class _Room(NamedTuple):
-    """The room for a backup on one node, which is free once the ``dropped`` copies are pruned."""
+    """The disk space that a backup needs on one node, and the second copies that must be ``dropped`` and pruned to
+    free it.
+    """
 
     node_id: str
     size_bytes: int
@@ -44,7 +48,9 @@ class _Room(NamedTuple):
 
 
 def copies_to_drop(view: View, needs: Sequence[NeededRoom], now: datetime) -> list[Backup]:
-    """Returns the second copies that give way to one of these backups, the smallest backup first."""
+    """Returns the second copies to delete so that one of the backups in ``needs`` fits. It serves the smallest
+    backup for which deleting copies is needed and helps.
+    """
     for need in sorted(needs, key=lambda need: need.size_bytes):
         if dropped := [backup for room in _rooms_for(view, need, now) for backup in room.dropped]:
             return dropped
@@ -100,8 +106,9 @@ def _largest_temporary_copy_bytes(view: View, node_id: str, backups: Mapping[str
 def _rooms_for(
     view: View, need: NeededRoom, now: datetime, extra_bytes: Mapping[str, int] = MappingProxyType({})
 ) -> list[_Room]:
-    """Returns the room for a backup on each node that it needs, or nothing if the backup cannot be made to fit.
-    ``extra_bytes`` count as free on their nodes."""
+    """Returns the disk space that a backup needs on each node, with the copies to drop for it. Empty if the backup
+    cannot be made to fit, or needs no space on any node. ``extra_bytes`` count as free on their nodes.
+    """
     volume, rooms = need.volume, []
     if not volume.settings.size_bytes:
         at_home = _Room(volume.node_id, need.size_bytes)
@@ -138,8 +145,9 @@ def _room_in_repository(view: View, need: NeededRoom, node_id: str) -> _Room:
 def _cleared(
     view: View, room: _Room, spare: Sequence[Backup], now: datetime, extra_bytes: Mapping[str, int]
 ) -> _Room | None:
-    """Returns the room with those of the ``spare`` copies that have to go for it, the largest repositories first.
-    Returns None if dropping all of them would not be enough."""
+    """Returns ``room`` with the ``spare`` copies that must be dropped to free it, the largest repositories first.
+    Returns None if dropping all of them would not be enough.
+    """
     available_bytes = free_bytes(view, room.node_id) + extra_bytes.get(room.node_id, 0)
     if available_bytes > room.size_bytes or _is_freeing(view, room.node_id, now):
         return room
@@ -164,7 +172,9 @@ def _size_bytes(copies: Sequence[Backup]) -> int:
 
 
 def _is_freeing(view: View, node_id: str, now: datetime) -> bool:
-    """Returns whether a node has lost a whole repository, and cannot have reported the freed space yet."""
+    """Returns whether all backups of a repository on the node were removed so recently that the node cannot have
+    reported the freed space yet.
+    """
     here = [backup for backup in view.backups.values() if backup.repository.node_id == node_id]
     kept = {prune.lock_of(backup) for backup in here if not backup.is_removed}
     for backup in here:

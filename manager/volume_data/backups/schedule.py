@@ -17,14 +17,19 @@ RETRY_PRUNING_AFTER = timedelta(minutes=30)
 
 
 def latest_operations(view: View, kind: str) -> dict[str, Operation]:
-    """The latest operation of a kind on each volume, as far as operations are kept."""
+    """Returns the latest stored operation of a kind for each volume ID or lock name. Backups before deployments
+    are left out.
+    """
     of_kind = (op for op in view.operations.values() if op.spec.kind == kind and not op.spec.is_for_deployment)
     return {locked: op for op in sorted(of_kind, key=lambda op: op.created_at) for locked in op.spec.volumes}
 
 
 def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
-    """The removed backups to delete now, by repository: none of a volume whose backups an operation uses, and
-    none on a node that is down, for which restores from other hosts would wait."""
+    """Returns the removed backups whose data is to be deleted now, with one list for each repository.
+
+    A repository waits while an operation uses its volume's backups, and for a while after a failed pruning. It
+    also waits while its node is down, as restores from other hosts would wait for that pruning.
+    """
     removed: dict[Repository, list[Backup]] = {}
     for backup in view.backups.values():
         holder = view.nodes.get(backup.repository.node_id)
@@ -48,14 +53,19 @@ def due_prunings(view: View, now: datetime) -> list[list[Backup]]:
 
 
 def failed_restores(view: View) -> list[Volume]:
-    """The records of volumes whose restore has failed or was cancelled."""
+    """Returns the volumes that are still marked as being restored, although their restore has failed or was
+    cancelled.
+    """
     running = (volume for volume in view.volumes.values() if volume.restore is RestoreState.RUNNING)
     return [volume for volume in running if running_on(view, volume.id) is None]
 
 
 def must_stay(view: View, volume: Volume) -> bool:
-    """Whether a failed restore keeps its record. Without it, a task could start on what the node could not remove,
-    and one that waits would get an empty volume."""
+    """Returns whether the record of a volume whose restore has failed must be kept.
+
+    It must if the cleanup left warnings, as a task could otherwise start on partial data, or if a task waits for
+    the volume, which would otherwise get an empty volume.
+    """
     attempt, name = latest_operations(view, records.RESTORE).get(volume.id), volume.spec.name
     return (attempt is not None and bool(attempt.warnings)) or any(
         any(spec.name == name for spec in named_volumes(task))

@@ -1,4 +1,13 @@
-"""Backup sets: which volumes are backed up at one moment, and which backups show one moment. Pure."""
+"""Backup sets: which volumes are backed up at one moment, and which backups show one moment. Pure.
+
+1. Volumes on one node form a set if one task writes them, or if they are in one group (which moves and fails over
+   together).
+2. A volume joins only if its schedule allows a pause of its tasks, or if snapshots make a pause unnecessary.
+3. A task whose volumes need a long pause has a set of its own, so that the rest of its group is not paused for so
+   long.
+4. A set has no record of its own. Each new backup names all members in ``Backup.backup_set``.
+5. An unchanged volume gets no new backup. Its earlier backup is then a member of several sets.
+"""
 
 from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from datetime import datetime
@@ -16,7 +25,7 @@ from pyswarm.manager.resources.volume_records.groups import Groups
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.volume_data.backups import defaults
 
-#: One transaction changes a backup and a volume for each.
+#: The most volumes in a set, as one transaction changes a backup and a volume for each member.
 MAX_MEMBERS = 64
 
 #: How a set names a backup, and any copy of it: by its volume's ``uid`` and its ``started_at``.
@@ -24,7 +33,7 @@ Key = tuple[str, datetime]
 
 
 class SetMember(NamedTuple):
-    """A volume of a set that is about to be made."""
+    """A volume that is about to be backed up as a member of a set, with its survey."""
 
     volume: Volume
     survey: Survey
@@ -35,18 +44,20 @@ class SetMember(NamedTuple):
 
 
 def key_of(backup: Backup) -> Key:
-    """Its name in sets."""
+    """Returns the key by which sets name the backup and all its copies."""
     return backup.repository.volume_id, backup.started_at
 
 
 def is_one_set(backups: Collection[Backup]) -> bool:
-    """Whether they all show the same moment."""
+    """Returns whether all these backups belong to one set, and so show the same moment."""
     keys = set(map(key_of, backups))
     return any(keys <= backup.backup_set.items() for backup in backups)
 
 
 def can_join(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
-    """Whether a volume with these backups belongs in sets: it has a schedule, which allows what a set needs."""
+    """Returns whether a volume with these backups can be backed up in a set: it has a schedule that nothing
+    obstructs, and it has snapshots or its schedule allows a pause.
+    """
     is_default = defaults.applies(view, volume, backups)
     if is_default and defaults.obstacle_of(volume) is not Obstacle.NONE:
         return False
@@ -55,13 +66,17 @@ def can_join(view: View, volume: Volume, backups: Sequence[Backup]) -> bool:
 
 
 def by_writers(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
-    """The volumes by the tasks that are paused for them."""
+    """Divides volumes into lists, so that the volumes which one task writes are in the same list."""
     return joined(volumes, partial(writers_of, view))
 
 
 def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
-    """The volumes by their sets: those of a group or of one writer, if they are on the same node. A task whose
-    volumes need a long pause has its own set, so that the rest of its group is not paused for so long."""
+    """Yields the volumes divided into backup sets: volumes on one node are together if they share a group or a
+    task that writes them.
+
+    A task whose volumes need a long pause has its own set, so that the rest of its group is not paused for so
+    long.
+    """
     slow_ids = {each.id for part in by_writers(view, volumes) if any(map(is_slow, part)) for each in part}
     groups = Groups(view.services.values(), view.volumes.values()).without_proxies
     first_of_group: dict[str, str] = {}
@@ -77,7 +92,7 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
 
 
 def other_members(view: View, volume: Volume) -> list[Volume]:
-    """Returns the volumes that are backed up at one moment with this one. Caches belong to no set."""
+    """Returns the other volumes that are backed up at the same moment as this volume. Caches belong to no set."""
     beside = [other for other in view.volumes.values() if other.node_id == volume.node_id]
     for members in divided(view, [other for other in beside if not other.settings.is_cache]):
         if volume in members:
@@ -86,19 +101,27 @@ def other_members(view: View, volume: Volume) -> list[Volume]:
 
 
 def pause_limit_s(volume: Volume, *, is_default: bool) -> float:
-    """For how long the volume's schedule may pause its writers; 0 also if a snapshot makes that unnecessary."""
+    """Returns for how long the volume's schedule may pause the tasks that write it. It is also 0 if snapshots make
+    a pause unnecessary.
+    """
     if is_default or has_snapshots(volume.settings):
         return defaults.max_pause_s(volume)
     return volume.settings.backup_max_pause_s
 
 
 def is_slow(volume: Volume) -> bool:
-    """Whether a pause was too short for it, so that it does not follow the more frequent schedule of another."""
+    """Returns whether a pause has proved too short to copy the volume. Such a volume does not follow the more
+    frequent schedule of another member of its set.
+    """
     return bool(volume.exceeded_pause.pause_s) and not has_snapshots(volume.settings)
 
 
 def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volume:
-    """The member's volume with what a set's pause of at most ``limit_s`` has shown."""
+    """Returns the member's volume as it is stored after a set's backup that paused for at most ``limit_s``.
+
+    A pause that was too short is noted, and may mark the volume as busy. That note is cleared once a much shorter
+    pause was enough.
+    """
     volume = member.volume
     if result.snapshot is not None:
         is_calm = result.pause_s < volume.exceeded_pause.pause_s / 2
@@ -111,11 +134,13 @@ def after_pause(member: SetMember, limit_s: float, result: BackupResult) -> Volu
 
 
 class SetIndex:
-    """The sets among some backups. A set is known as long as any backup that was made for it is there."""
+    """An index of the backup sets to which some backups belong. A set is known as long as any backup that was made
+    for it exists.
+    """
 
     def __init__(self, backups: Iterable[Backup]) -> None:
         self._backups: dict[Key, list[Backup]] = {}
-        #: By the ``uid`` of each member.
+        #: By a volume's ``uid``: the members of each of its sets, and when that set was made.
         self._sets: dict[str, dict[frozenset[Key], datetime]] = {}
         for backup in backups:
             self._backups.setdefault(key_of(backup), []).append(backup)
@@ -124,8 +149,9 @@ class SetIndex:
                 self._sets.setdefault(uid, {})[members] = backup.made_at
 
     def of_volume(self, uid: str) -> list[tuple[datetime, dict[str, list[Backup]]]]:
-        """The sets that have a backup of the volume, oldest first: when each was made, and by ``uid`` the members
-        that are left, each with its copies."""
+        """Returns the sets that have a backup of the volume, oldest first. Each is a pair: when it was made, and
+        the copies of its remaining backups by the ``uid`` of their volume.
+        """
         found = (
             (at, {key[0]: self._backups[key] for key in members if key in self._backups})
             for members, at in sorted(self._sets.get(uid, {}).items(), key=lambda each: each[1])
@@ -133,13 +159,15 @@ class SetIndex:
         return [(at, members) for at, members in found if uid in members]
 
     def newest(self) -> Iterator[Backup]:
-        """The members of each volume's newest set that has any other left."""
+        """Yields the backups of each volume's newest set that still has at least two members."""
         for uid in self._sets:
             for members in [members for _, members in self.of_volume(uid) if len(members) > 1][-1:]:
                 yield from (backup for copies in members.values() for backup in copies)
 
     def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
-        """The other backups all of whose sets lose a member with these."""
+        """Yields the remaining backups that would belong to no complete set any more once the ``removed`` backups
+        are gone.
+        """
         ids = {backup.id for backup in removed}
         gone = {key for key, copies in self._backups.items() if all(each.id in ids for each in copies)}
         for key in self._backups.keys() - gone:

@@ -28,16 +28,20 @@ log = get_logger("backups")
 
 RETRY_S = 30.0
 SLOW_AFTER_S = 5.0
-#: Slow surveys do not count.
+#: How many surveys a node runs at once, not counting the slow surveys.
 _MAX_AT_ONCE_PER_NODE = 4
-#: Long enough to see a survey become slow, and well within the timeout of a call to the leader.
+#: How long ``measure`` waits: long enough to see a survey become slow, and well within the timeout of a call to
+#: the leader.
 _MAX_MEASURING_S = SLOW_AFTER_S + 1
-#: A client that repeats its request gets the surveys that ended meanwhile.
+#: How long ``measure`` reuses a result, so that a client which repeats its request gets the surveys that ended
+#: meanwhile.
 _REUSE_FOR = timedelta(seconds=10)
 
 
 class Surveys:
-    """The leader's surveys. All keys are the IDs of volumes, unless they are named otherwise."""
+    """Orders surveys of volumes (their size and fingerprint) from nodes, and keeps the results in the leader's
+    memory. All keys are the IDs of volumes, unless their name says otherwise.
+    """
 
     def __init__(self, jobs: JobRunner, clock: Clock) -> None:
         self._jobs = jobs
@@ -106,14 +110,16 @@ class Surveys:
         self._announce(volume.node_id)
 
     def _announce(self, node_id: str) -> None:
-        """Wakes those who wait for the surveys of a node."""
+        """Wakes the callers of ``measure``, and calls ``on_news`` if no survey of the node is awaited any more."""
         self._changed.set()
         self._changed = asyncio.Event()
         if node_id not in self._awaited.values():
             self.on_news()
 
     async def _ask(self, volume: Volume) -> None:
-        """Has the volume's node do the job, and keeps the result."""
+        """Has the volume's node survey it, and keeps the result in ``found``. After a failure it sleeps, which
+        delays the next attempt.
+        """
         name, began_at = volume.spec.name, timestamp(self._clock.now())
         try:
             (answer,) = await self._jobs.run(

@@ -24,18 +24,20 @@ _MAX_FINDING_CHARS = 300
 class _Data(records.RepositoryUser, frozen=True, kw_only=True):
     backup: Backup
     node_id: str
-    #: 0 to read all of the backup.
+    #: Into how many parts the repository is divided, of which one is read; 0 to read all of the backup instead.
     parts: int = 0
     #: How many parts of the repository were read before.
     checked_parts: int = 0
     #: The other copies of the backup, which are read next.
     later: tuple[Backup, ...] = ()
-    #: The damage in those that were read before.
+    #: The damage that was found in the copies that were read before.
     findings: tuple[str, ...] = ()
 
 
 def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
-    """Has a node read all of a backup, on each host that is up. The operation fails if a copy is damaged."""
+    """Starts the verification that a user has asked for: a node reads each reachable copy of the backup in full.
+    The operation fails if a copy is damaged.
+    """
     spec = OperationSpec(kind=records.VERIFY, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels)
     others = (each for each in records.all_copies(tx.view, backup) if each.id != backup.id)
     later = tuple(each for each in others if records.is_reachable(tx.view, each.repository))
@@ -44,7 +46,9 @@ def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
 
 
 def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: str) -> Operation:
-    """The operation completes whatever it finds, so its failure means that nothing is known."""
+    """Starts a background verification of a backup, or of a part of its repository. The operation completes even
+    if it finds damage, so its failure means that nothing is known.
+    """
     backup, repository = check.backup, check.backup.repository
     spec = OperationSpec(
         kind=records.VERIFY,
@@ -63,7 +67,9 @@ def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: s
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """There is one job."""
+    """Returns the job that reads the next copy of the backup, or a part of its repository, and stores what it
+    finds. Waits while the volume's backups are pruned.
+    """
     data = steps.data_of(op, _Data)
     access = grant(view, data.repository, data.node_id, RepositoryAccess.READ, op.id)
     node = view.nodes.get(data.node_id)
@@ -99,11 +105,14 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """The job cleans up its node."""
+    """Returns no orders, as the job cleans up its own node."""
     return ()
 
 
 def _note_backup(tx: Transaction, data: _Data, finding: str) -> None:
+    """Stores the result of reading a whole backup. ``finding`` describes the damage, and is empty if there is
+    none.
+    """
     if (backup := tx.view.backups.get(data.backup.id)) is None:
         return
     if not finding:
@@ -115,12 +124,15 @@ def _note_backup(tx: Transaction, data: _Data, finding: str) -> None:
 
 
 def _note_part(tx: Transaction, data: _Data, finding: str) -> None:
+    """Stores the result of reading a part of a repository. Damage makes the newest good backup suspect, which
+    marks the repository as damaged.
+    """
     earlier = [b for b in records.in_repository(tx.view, data.repository) if b.state is BackupState.GOOD]
     if finding:
         for backup in earlier[-1:]:
             tx.update(damage.marked(backup, BackupState.SUSPECT, tx.now))
         return
-    # On many backups, as retention may remove any of them before the next check.
+    # The check is noted on many backups, as retention may remove any of them before the next check.
     for backup in [each for each in earlier if each.made_at <= data.backup.made_at][-(MAX_CHANGES - 1) :]:
         verified_at = tx.now if data.parts == 1 else backup.verified_at
         checked_parts = data.checked_parts + 1

@@ -15,7 +15,9 @@ CHECK_INTERVAL_S = 60.0
 
 
 class VerificationLoop(StoreLoop):
-    """``node_id`` is the leader's own node."""
+    """Starts the background verifications that are due, and marks the backups in damaged repositories as suspect.
+    ``node_id`` is the leader's own node.
+    """
 
     name = "backup-verification"
 
@@ -50,7 +52,9 @@ class VerificationLoop(StoreLoop):
         self.wake_in(self._check_at_s - self.clock.monotonic())
 
     def _begin_check(self, tx: Transaction) -> str:
-        """Returns the backup's ID."""
+        """Starts the verification that is due, and returns the ID of its backup. Returns an empty text if none is
+        due any more.
+        """
         if (check := damage.due_check(tx.view, tx.now, self._doubted_ids)) is None:
             return ""
         verify.begin_in_background(tx, check, self._node_id)
