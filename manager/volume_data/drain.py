@@ -1,6 +1,9 @@
-"""Drains a node together with its data: moves its volumes away, one group after the other, copies the backups
-that only it has, and then drains it. Until then it stays active, so that a task whose move fails can start there
-again. Pure."""
+"""The operation that drains a node together with its data. Pure.
+
+It moves the node's volumes away, one group after the other, copies the backups that only this node has, and then
+sets the node's availability to drain. Until then the node stays active, so that a task whose move fails can start
+there again.
+"""
 
 from collections.abc import Sequence
 
@@ -25,17 +28,19 @@ MOVING, COPYING = "moving volumes", "copying backups"
 
 
 class Drain(msgspec.Struct, frozen=True, kw_only=True):
-    """What is stored with the operation."""
+    """The state that a drain operation stores between its steps."""
 
     node_id: str
     #: The id of the move or copy that was begun last.
     move_id: str = ""
-    #: The nodes that could not take that volume.
+    #: The target nodes that were tried for the volume that is being moved.
     tried: tuple[str, ...] = ()
 
 
 def begin(tx: Transaction, node: Node) -> Operation:
-    """Stores the operation. Raises FailedPrecondition, before anything changes, if data has nowhere to go."""
+    """Starts the drain of a node with its data. Raises FailedPrecondition, before anything changes, if some data
+    has nowhere to go.
+    """
     # The node's id locks the node as a volume's id does the volume.
     steps.require_idle(tx.view, node.id)
     for volume in _remaining(tx.view, node.id):
@@ -49,7 +54,9 @@ def begin(tx: Transaction, node: Node) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """What to do now."""
+    """Returns the step that begins the next move or copy, or that drains the node at the end. Waits while the last
+    move or copy runs, or another operation is in the way.
+    """
     drain = steps.data_of(op, Drain)
     if (last := view.operations.get(drain.move_id)) is not None and not last.state.ended:
         return Wait(f"the {steps.title(last)}")
@@ -59,7 +66,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing: each move and copy cleans up after itself."""
+    """Returns no orders, as each move and copy cleans up after itself."""
     return ()
 
 
@@ -81,6 +88,9 @@ def _go_on(tx: Transaction, op: Operation, drain: Drain) -> Operation:
 
 
 def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
+    """Begins the next copy of backups that only the node has. Once none is left, it gives the node's services
+    other port hosts, drains the node and completes the operation.
+    """
     if _in_the_way(tx.view, drain.node_id) is not None:
         return steps.advanced(op, COPYING, drain)
     if not tx.can_store(features.BACKUP_COPIES):
@@ -96,7 +106,9 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
 
 
 def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
-    """Raises FailedPrecondition if there are backups that cannot be copied."""
+    """Returns the backups to copy next from the node, or None if none are left. Raises FailedPrecondition if only
+    this node has backups that cannot be copied.
+    """
     backups, name = redundancy.only_on(view, node_id), view.nodes.display_name(node_id)
     if is_gone(view, node_id):
         if backups:
@@ -111,8 +123,11 @@ def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
 
 
 def _in_the_way(view: View, node_id: str) -> Operation | None:
-    """An operation that uses one of the node's volumes. Once those are gone: another copy, one that adds a backup
-    to the node, or one that uses the backups which are copied next."""
+    """Returns an operation that the drain has to wait for, or None.
+
+    While the node has volumes to move, it is an operation on one of them. After that it is any copy of backups, a
+    backup to this node's disk, or an operation that uses the backups which are copied next.
+    """
     if remaining := _remaining(view, node_id):
         return next(filter(None, (steps.running_on(view, volume.id) for volume in remaining)), None)
     batch = redundancy.batch_for_drain(view, node_id)
@@ -130,7 +145,10 @@ def _failure_of(part: Operation) -> FailedPrecondition:
 
 
 def _another_target(view: View, group: Group, failed: Operation, tried: Sequence[str]) -> Node:
-    """Only a target itself knows whether it has the room, or a volume of that name."""
+    """Returns the next node to try after a move has failed while its target was prepared, as only a target itself
+    knows whether it has the room, or a volume of that name. Otherwise, or if no node is left, raises the move's
+    error.
+    """
     error = _failure_of(failed)
     if not failed.error or failed.step != move.PREPARING:
         raise error
@@ -141,7 +159,9 @@ def _another_target(view: View, group: Group, failed: Operation, tried: Sequence
 
 
 def _remaining(view: View, node_id: str) -> list[Volume]:
-    """The node's volumes that slots would wait for, now or once they mount them again."""
+    """Returns the node's volumes that still have to move, sorted by name: those that keep slots on this node, now
+    or once the slots mount them again.
+    """
     groups = Groups(view.services.values(), view.volumes.values())
     there = (volume for volume in view.volumes.values() if volume.node_id == node_id)
     found = (v for v in there if any(binds(view, claim) for claim in v.claims) or groups.of_volume(v).slots)

@@ -1,4 +1,6 @@
-"""The kinds of operations, by the name in their spec."""
+"""The table of all kinds of operations: for each name in an operation's spec, the module that decides its
+steps.
+"""
 
 from pyswarm.common.types.conversion import CONVERSION
 from pyswarm.manager.volume_data import drain

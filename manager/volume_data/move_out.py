@@ -29,7 +29,9 @@ _TIMEOUT_S = 3.0
 
 
 class MoveOutLoop(StoreLoop):
-    """While nodes have data that no service mounts, asks them at intervals whether Docker Compose does."""
+    """Deletes the swarm's records of volumes and paths that Docker Compose has taken back. While nodes have data
+    that no service mounts, it asks them at intervals whether Compose uses that data.
+    """
 
     name = "move-out"
 
@@ -77,8 +79,10 @@ class MoveOutLoop(StoreLoop):
                 )
 
     async def _disown(self, data: NodeData) -> bool:
-        """Has the node delete the epoch of an outdated copy with a size, by which it would report the copy as
-        outdated again. Returns False if that has failed."""
+        """Has the node delete the epoch that it has saved for an outdated copy of a volume with a size, or it
+        would report that copy as outdated again. Does nothing for other data. Returns False if the node has
+        failed.
+        """
         volume = data.volume
         if not volume.settings.size_bytes or data.node_id == volume.node_id:
             return True
@@ -94,7 +98,9 @@ class MoveOutLoop(StoreLoop):
 
 
 def _let_go(tx: Transaction, data: NodeData) -> bool:
-    """Forgets all that the swarm has stored about the data. Returns False if that has to wait."""
+    """Deletes what the swarm has stored about data that has moved out to Docker Compose, but keeps its last
+    backups. Returns False if that has to wait.
+    """
     view = tx.view
     # The swarm may have changed while the node was asked.
     if data not in moved_out.unmounted_data(view):

@@ -19,15 +19,19 @@ _KEEPS_VERSIONS = (
 
 
 class Buckets:
-    """Keeps a client for each store, until its URL or key changes or it is refused."""
+    """Runs requests to S3 stores in threads. It keeps a client for each store, until the store's URL or key
+    changes or a request is refused.
+    """
 
     def __init__(self) -> None:
         self._clients: dict[str, tuple[BackupStore, S3Store]] = {}
-        #: By URL.
+        #: The warning about each store, by the store's URL.
         self._warnings: dict[str, str] = {}
 
     async def run(self, store: BackupStore, work: Callable[["S3Store"], T]) -> T:
-        """Runs blocking ``work`` with a store, which may hang."""
+        """Calls ``work`` with the store's client and returns its result. It runs in a thread of its own, as it
+        blocks and may hang.
+        """
 
         def call() -> T:
             try:
@@ -40,12 +44,14 @@ class Buckets:
         return await run_in_own_thread(call, "s3")
 
     async def check_versioning(self, store: BackupStore) -> None:
-        """Updates ``warning`` from what the bucket did with the object that this manager deleted last."""
+        """Checks whether the bucket has kept the object that this manager deleted last as an old version, and
+        updates the store's ``warning``.
+        """
         keeps = await self.run(store, lambda bucket: bucket.keeps_deleted_objects())
         self._warnings[store.url] = _KEEPS_VERSIONS if keeps else ""
 
     def warning(self, store: BackupStore) -> str:
-        """What the user should change in a bucket that works."""
+        """Returns what the user should change in a bucket that otherwise works, or an empty text."""
         return self._warnings.get(store.url, "")
 
     def _client(self, store: BackupStore) -> "S3Store":

@@ -17,12 +17,12 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def stores_of(view: View) -> BackupStores:
-    """The swarm's stores and its recovery key."""
+    """Returns the swarm's S3 backup stores and its recovery key."""
     return view.cluster.backup_stores if view.cluster is not None else BackupStores()
 
 
 def require_store(view: View, name: str) -> BackupStore:
-    """The S3 store of that name. Raises NotFound."""
+    """Returns the S3 store of that name. Raises NotFound."""
     for store in stores_of(view).stores:
         if store.name == name:
             return store
@@ -30,7 +30,9 @@ def require_store(view: View, name: str) -> BackupStore:
 
 
 class StoreChoice(NamedTuple):
-    """Where a backup goes. Without room it is still the best place, as a backup may be smaller than its files."""
+    """The repository that was chosen for a backup. If ``has_room`` is false it is still the best place, as a
+    backup may be smaller than its files.
+    """
 
     repository: Repository
     has_room: bool = True
@@ -45,10 +47,12 @@ def choose_repository(
     previous: Backup | None = None,
     size_bytes: int = 0,
 ) -> StoreChoice:
-    """Where the next backup of a volume of that size goes. Raises NotFound for an unknown ``store_name``.
+    """Chooses the repository for the next backup of a volume of that size. Raises NotFound for an unknown
+    ``store_name``.
 
-    Without a name it is the first S3 store, or else the disk of another manager, of another node, or of the
-    volume's own host. A node that has the ``previous`` backup is kept, so that the backup is incremental.
+    Without a name it is the first S3 store, or else another node's disk, or else the volume's own host. Among
+    nodes, those with room go first, then managers, and then nodes that are not drained. Of equal nodes, one that
+    has the ``previous`` backup is preferred, so that the backup is incremental.
     """
     stores = (require_store(view, store_name),) if store_name else stores_of(view).stores
     if stores:
@@ -67,7 +71,7 @@ def choose_repository(
             node.spec.role is not NodeRole.MANAGER,
             node.spec.availability is NodeAvailability.DRAIN,
             node.id not in stored_bytes,
-            # Spreads the volumes over equal nodes.
+            # The hash spreads the volumes over equal nodes.
             hashlib.sha256(f"{volume_id} {node.id}".encode()).digest(),
         )
 
@@ -81,19 +85,23 @@ def choose_repository(
 
 
 def free_bytes(view: View, node_id: str) -> float:
-    """What backups may take of a node's disk, above the space that it keeps free. Unlimited if it has not said."""
+    """Returns how much of a node's disk backups may take, above the space that the node keeps free. It is infinite
+    if the node has not reported its space.
+    """
     node = view.nodes.get(node_id)
     space = node.description.volume_space if node is not None else None
     return math.inf if space is None else space.free_bytes
 
 
 def has_other_host(view: View, volume_node_id: str) -> bool:
-    """Whether any other node can keep backups now."""
+    """Returns whether any node other than the volume's own can keep backups now."""
     return any(other_hosts(view, volume_node_id))
 
 
 def is_elsewhere(view: View, repository: Repository, volume_node_id: str) -> bool:
-    """Whether the repository could be read after the loss of the volume's host."""
+    """Returns whether the repository could be read after the loss of the volume's host: it is in an S3 store, or
+    on another node that is up.
+    """
     is_other = repository.node_id != volume_node_id and not is_gone(view, repository.node_id)
     return bool(repository.store) or is_other
 
@@ -104,7 +112,7 @@ def other_hosts(view: View, volume_node_id: str) -> Iterator[Node]:
 
 
 def keeps_backups(node: Node) -> bool:
-    """Whether the node can take backups now."""
+    """Returns whether the node can take backups onto its disk now."""
     # After an election nodes are disconnected for a moment, which is no reason to begin a full copy elsewhere.
     return (
         node.status.state in (NodeState.READY, NodeState.DISCONNECTED)

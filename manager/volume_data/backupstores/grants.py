@@ -1,4 +1,4 @@
-"""Gives nodes access to single repositories, and checks it."""
+"""Signs and checks grants, each of which gives one node access to one repository of backups."""
 
 import hmac
 
@@ -14,7 +14,9 @@ from pyswarm.manager.volume_data.backupstores.choice import stores_of
 
 
 async def ensure_recovery_key(store: Store) -> str:
-    """Returns the recovery key, which never changes. Makes it if an earlier release has left the swarm without."""
+    """Returns the swarm's recovery key, which opens all backups and never changes. Creates the key if an earlier
+    release has left the swarm without one.
+    """
 
     def build(tx: Transaction) -> None:
         cluster = tx.view.cluster
@@ -28,7 +30,9 @@ async def ensure_recovery_key(store: Store) -> str:
 
 
 def recovery_key_of(view: View) -> str:
-    """Raises Unavailable before ``ensure_recovery_key``, and on a manager that has not heard of that yet."""
+    """Returns the swarm's recovery key. Raises Unavailable before ``ensure_recovery_key`` has created it, and on a
+    manager that has not received it yet.
+    """
     if key := stores_of(view).recovery_key:
         return key
     raise Unavailable("this manager does not have the swarm's recovery key yet")
@@ -37,10 +41,11 @@ def recovery_key_of(view: View) -> str:
 def grant(
     view: View, repository: Repository, node_id: str, access: RepositoryAccess, operation_id: str = ""
 ) -> RepositoryGrant:
-    """What a node needs to use a repository. A worker's grant is valid while the operation runs, and never for
-    deleting."""
+    """Returns the signed grant, with restic's password, that lets a node use a repository. A worker's grant is
+    valid only while the operation runs, and never for deleting.
+    """
     key = recovery_key_of(view)
-    # Nodes know no generations: to them, each is a repository of its own.
+    # Nodes know no generations: to them, each generation is a repository of its own.
     repository = replace(repository, volume_id=repository.directory, generation=0)
     unsigned = RepositoryGrant(repository=repository, node_id=node_id, access=access, operation_id=operation_id)
     password = repository_password(key, repository.volume_id)
@@ -48,8 +53,9 @@ def grant(
 
 
 def check_grant(view: View, given: RepositoryGrant, node_id: str) -> None:
-    """Raises PermissionDenied unless the node, as its certificate names it, may use the grant now, and Unavailable
-    if this manager cannot tell yet."""
+    """Raises PermissionDenied unless the node may use the grant now, and Unavailable if this manager cannot tell
+    yet. ``node_id`` is from the caller's certificate.
+    """
     expected = _signature(recovery_key_of(view), given)
     if given.node_id != node_id or not hmac.compare_digest(given.signature.encode(), expected.encode()):
         raise PermissionDenied("this node was not given access to these backups")

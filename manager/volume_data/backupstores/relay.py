@@ -46,9 +46,9 @@ from pyswarm.manager.volume_data.backupstores.grants import check_grant, recover
 from pyswarm.proto.queries import REQUEST_REPOSITORY
 from pyswarm.proto.streams import PIECE_BYTES, ByteStream
 
-#: Each request in progress has a file in memory. The others wait, and one node cannot take all turns.
+#: How many requests run at once, in all and for one node. Each holds a file in memory, so further requests wait.
 MAX_REQUESTS, MAX_REQUESTS_PER_NODE = 8, 3
-#: A file may take any time between a node and this manager, as long as a piece of it moves in each such period.
+#: How long the transfer of a file may make no progress. The whole transfer may take any time.
 STALL_TIMEOUT_S = 120.0
 
 
@@ -67,7 +67,9 @@ class _DiskCall:
 
 @asynccontextmanager
 async def while_moving(moved_bytes: Callable[[], int]) -> AsyncIterator[None]:
-    """Ends the block with TimeoutError after a period of ``STALL_TIMEOUT_S`` in which less than a piece moved."""
+    """Guards a transfer against stalling: ends the block with TimeoutError if ``moved_bytes`` grows by less than
+    ``PIECE_BYTES`` in a period of ``STALL_TIMEOUT_S``.
+    """
     loop = asyncio.get_running_loop()
     timer: asyncio.TimerHandle
 
@@ -87,7 +89,9 @@ async def while_moving(moved_bytes: Callable[[], int]) -> AsyncIterator[None]:
 
 
 class RepositoryRelay:
-    """``addr`` is where nodes reach this manager."""
+    """Authorizes restic's requests, and carries them out in an S3 store or on the disk of a node. ``addr`` is
+    where nodes reach this manager.
+    """
 
     def __init__(
         self, store: Store, queries: QueryBroker, hub: StreamHub, buckets: Buckets, clock: Clock, addr: str
@@ -106,7 +110,9 @@ class RepositoryRelay:
     def open(
         self, repository: Repository, access: RepositoryAccess
     ) -> AbstractAsyncContextManager[ServedRepository]:
-        """Serves a repository to a restic that this manager runs itself."""
+        """Returns a context manager that serves a repository to a restic process which this manager runs
+        itself.
+        """
 
         async def send(request: StoreRequest, body: bytes) -> bytes:
             authorize(request, access)
@@ -116,7 +122,9 @@ class RepositoryRelay:
         return serve_repository(send, password, self._clock)
 
     async def send(self, repository: Repository, request: StoreRequest, body: bytes) -> bytes:
-        """Carries out a request of this manager itself, which may also use the records of backups."""
+        """Carries out one of this manager's own requests in a repository, with all rights, and returns the
+        response. Unlike restic's requests, it may use the record files of backups.
+        """
         repository = replace(repository, volume_id=repository.directory, generation=0)
         return await self._execute(repository, RepositoryAccess.DELETE, request, body)
 

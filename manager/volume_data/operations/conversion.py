@@ -32,7 +32,9 @@ def _order(data: ConversionData, action: actions.JobKind[VolumeConversion, None]
 
 
 def begin(tx: Transaction, volume: Volume) -> Operation:
-    """Stores the operation, at whose end the stored volume has the settings of ``volume``."""
+    """Starts the conversion of a plain volume into a volume with a size. At its end, the stored volume has the
+    settings of ``volume``.
+    """
     steps.require_upgraded(tx.view.nodes.find(volume.node_id))
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=CONVERSION, name=name, labels=volume.spec.labels, volumes=(volume.id,))
@@ -41,7 +43,9 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(_view: View, op: Operation) -> Run:
-    """The node's job for the present step."""
+    """Returns the node's job for the present step of a conversion: to prepare the file system, to copy the files,
+    or to switch to the copy.
+    """
     data = steps.data_of(op, ConversionData)
 
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
@@ -61,5 +65,5 @@ def next_step(_view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Removes the copy."""
+    """Returns the order that removes the new file system of a failed conversion."""
     return [_order(steps.data_of(op, ConversionData), actions.ABORT_CONVERSION)]

@@ -1,7 +1,17 @@
-"""A failover: promotes the standbys of a group's volumes, then gives the group to their node. Pure.
+"""The failover that a user asks for: promotes the standbys of a group's volumes, and gives the group to their
+node. Pure.
 
-The former node is not asked, as it is usually gone. ``manager.volume_data.standby`` sets its data aside once it
-answers. Synchronous standbys come first, and take their volumes along by themselves.
+A *group* is the volumes and slots that must be on one node. The rules:
+
+1. The volumes of a group fail over together, so all their standbys must be on one node that is up.
+2. Synchronous standbys go first, and ``manager.volume_data.synchronous`` hands their volumes over. The other
+   copies are promoted one by one, and their volumes change their node in one transaction.
+3. The former node is not asked, as it is usually gone. ``manager.volume_data.standby`` sets its data aside once it
+   answers.
+4. If the former node works and all standbys are current, the group is moved instead, which loses no write.
+5. If a volume's own host is up and waits in vain for its synchronous standby, the failover lets that host
+   continue.
+6. A failover interrupts other operations on its volumes, and cannot be cancelled.
 """
 
 import math
@@ -35,16 +45,20 @@ KIND = "failover"
 
 
 class _Failover(msgspec.Struct, frozen=True):
+    """The state that a failover operation stores between its steps."""
+
     target_id: str
     volume_ids: tuple[str, ...]
-    #: Of the volumes that were promoted so far.
+    #: The new epochs of the volumes that were promoted so far.
     epochs: tuple[int, ...] = ()
     #: The volumes with a synchronous standby, which are not among ``volume_ids``.
     synchronous_ids: tuple[str, ...] = ()
 
 
 def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
-    """What a failover would do. Raises FailedPrecondition if none is possible."""
+    """Returns what a failover of the volume and its group would do, for the user to confirm. Raises
+    FailedPrecondition if no failover is possible.
+    """
     if waiting := _waiting(view, volume, now):
         return FailoverPlan(
             source=hostname_of(view, volume),
@@ -76,19 +90,24 @@ def _described(volume: Volume, now: datetime) -> FailoverVolume:
 
 
 def _waiting(view: View, volume: Volume, now: datetime) -> list[Volume]:
-    """If this volume waits on its own host for its standby: those of its group that do."""
+    """Returns the volumes of the group that wait in vain on their own host for their synchronous standby. Empty
+    unless ``volume`` is one of them.
+    """
     together = group_of(view, volume).beside_first if switchover.waits_for_standby(view, volume, now) else ()
     return [each for each in together if switchover.waits_for_standby(view, each, now)]
 
 
 def token_of(volume: Volume, target_id: str, current_ids: Iterable[str] = ()) -> str:
-    """Stands for the failover of this epoch of the volume to that node, in which some volumes lose no write."""
+    """Returns the token by which a user's confirmation names one failover: the volume, its epoch, the target node,
+    and the volumes that lose no write (``current_ids``).
+    """
     return "/".join((volume.uid, str(volume.replication.epoch), target_id, *sorted(current_ids)))
 
 
 def begin(tx: Transaction, object_id: str, token: str) -> Operation:
-    """Starts the failover of a volume; with a ``token``, only the one that ``plan`` has described. Other
-    operations on its volumes fail."""
+    """Starts the failover of a volume and its group, which fails other operations on these volumes. With a
+    ``token``, it raises FailedPrecondition unless the failover is still the one that ``plan`` has described.
+    """
     volume = _volume(tx.view, object_id)
     found = plan(tx.view, volume, tx.now)
     if token not in ("", found.token):
@@ -125,7 +144,7 @@ def begin(tx: Transaction, object_id: str, token: str) -> Operation:
 
 
 def _stay(tx: Transaction, volume: Volume) -> Operation:
-    """Lets the volume's own host continue."""
+    """Starts the failover in which the volume's own host continues without the standby that it has waited for."""
     volumes, hostname = _waiting(tx.view, volume, tx.now), hostname_of(tx.view, volume)
     ids = tuple(each.id for each in volumes)
     spec = OperationSpec(
@@ -139,7 +158,9 @@ def _stay(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """Promotes the next volume. With the last one, all of them change their node."""
+    """Returns the job that promotes the next standby, once the synchronous standbys have taken over. After the
+    last promotion, all promoted volumes change their node together.
+    """
     state = steps.data_of(op, _Failover)
     if (wait := switchover.wait_until_switched(view, state.synchronous_ids)) is not None:
         return wait
@@ -154,7 +175,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             volume = _volume(tx.view, object_id)
             _require_movable(tx.view, volume, done.target_id)
             if volume.replication.newer_node_id:
-                # It may be a plain volume, whose host does not know its epoch.
+                # The volume may be a plain volume, whose host does not know its epoch.
                 volume = replace(volume, outdated=with_own_copy(tx, volume))
             hand_over(tx, volume, done.target_id, promoted(volume.replication, done.target_id, epoch))
         return steps.completed(op)
@@ -163,7 +184,9 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing is undone: a copy that was promoted is reported as newer, and the next failover uses it."""
+    """Returns no orders, as nothing is undone: a copy that was promoted is reported as newer, and the next
+    failover uses it.
+    """
     return ()
 
 
@@ -174,7 +197,9 @@ def _volume(view: View, object_id: str) -> Volume:
 
 
 def _checked(view: View, volume: Volume) -> tuple[Group, Node]:
-    """The group that fails over, and the node that gets it."""
+    """Returns the group that fails over with the volume, and the node that gets it. Raises FailedPrecondition if
+    the failover is not possible.
+    """
     group, name = group_of(view, volume), volume.spec.name
     target_id = _copy_node(volume)
     if not target_id:
@@ -199,8 +224,11 @@ def _checked(view: View, volume: Volume) -> tuple[Group, Node]:
 
 
 def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
-    """The volumes that fail over. If the node is up, but has lost this volume or has an earlier epoch of it, those
-    without a standby stay and can be moved afterwards. They could not be moved together with this one."""
+    """Returns the volumes that fail over, which usually are all that the group has on the volume's node.
+
+    If that node is up, but has lost this volume or has an earlier epoch of it, the volumes without a copy on the
+    same target stay. They cannot be moved together with this volume, but can be moved afterwards.
+    """
     if is_gone(view, volume.node_id) or not (volume.is_missing or volume.replication.newer_node_id):
         return group.beside_first
     return [each for each in group.beside_first if _copy_node(each) == _copy_node(volume)]
@@ -230,6 +258,9 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
 
 
 def _copy_node(volume: Volume) -> str:
+    """Returns the ID of the node that a failover would give the volume to: the node with a later epoch, or else
+    the standby's node. Empty if there is neither.
+    """
     return volume.replication.newer_node_id or volume.replication.any_standby_id
 
 

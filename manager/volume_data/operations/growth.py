@@ -22,7 +22,9 @@ class _Growth(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume) -> Operation:
-    """Stores the operation. The hosts follow the volume's settings, so it cannot be cancelled."""
+    """Starts the operation that waits for a synchronous volume to grow. It cannot be cancelled, as the hosts
+    follow the volume's settings in any case.
+    """
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels)
     op = steps.begin(tx, spec, _Growth(volume.id), "growing on both hosts")
@@ -31,7 +33,9 @@ def begin(tx: Transaction, volume: Volume) -> Operation:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """Completes once the primary has reported the size."""
+    """Completes the operation once the primary has reported the new size, and waits until then. Raises
+    FailedPrecondition if the volume cannot grow now.
+    """
     volume = view.volumes.get(steps.data_of(op, _Growth).volume_id)
     if volume is None or not volume.is_on_drbd:
         raise FailedPrecondition("the volume was moved, removed or changed meanwhile: see 'pyswarm volume ls'")
@@ -45,5 +49,5 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing is undone."""
+    """Returns no orders, as a growth is never undone."""
     return ()

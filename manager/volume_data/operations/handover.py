@@ -16,14 +16,17 @@ _REASON = "failover of its volume"
 
 
 def hand_over(tx: Transaction, volume: Volume, node_id: str, replication: Replication) -> Volume:
-    """Stores that the volume is on that node now, with its identity and its slots, and returns it."""
+    """Stores that the volume is now on the node ``node_id``, with its identity and its slots, and returns the new
+    record. Its group's tasks on the former node are given up and replaced.
+    """
     slots, services, _ = group_of(tx.view, volume)
     for service in services.values():
         if (resumed := with_new_deadline(service, tx.now)) is not service:
             tx.update(resumed)
     for service_id, slot in slots:
         replace_tasks(tx, service_id, slot, volume.node_id, _REASON)
-    # The node may have died a moment ago, so nothing waits for its tasks. It disconnects them once it hears.
+    # The former node may have died a moment ago, so nothing waits for its tasks. It disconnects them once it hears
+    # of the failover.
     of_group = (task for slot in slots for task in tx.view.tasks.by_slot(*slot) if task.node_id == volume.node_id)
     for task in {task.id: task for task in (*of_group, *tasks_using(tx.view, volume))}.values():
         if task.is_placed and not task.status.state.ended:

@@ -17,18 +17,23 @@ from pyswarm.proto.queries import RUN_JOB
 #: How long a node may be unreachable, as during a reboot, before its job is given up.
 UNREACHABLE_S = 300.0
 RETRY_S = 0.5
-#: When a stream breaks, the node at its other end may know why.
+#: How long to wait for the other jobs after one has failed. When a stream breaks, the node at its other end may
+#: know why.
 EXPLANATION_S = 3.0
 _MAX_ERROR_CHARS = 400
-#: A node that refuses every sequence must not use them all up.
+#: How often ``skip_ahead`` skips at most, so that a node which refuses every sequence number cannot use them all
+#: up.
 _MAX_SKIPPED_ERAS = 1000
 
-#: Gets a job's position among the orders, its status, and what is waited for if its node does not answer.
+#: A callback that gets a job's position among the orders, its status, and what is waited for if its node does not
+#: answer.
 OnStatus = Callable[[int, NodeJobStatus, str], None]
 
 
 class JobRunner:
-    """Runs on the leader, whose node is ``node_id``; every method may raise NotLeader."""
+    """Gives jobs to nodes, and polls them until they end. It runs on the leader, whose node is ``node_id``, and
+    every method may raise NotLeader.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker, clock: Clock, node_id: str) -> None:
         self._store = store
@@ -40,8 +45,9 @@ class JobRunner:
         self._sequence_at_skip = 0
 
     def next_sequence(self) -> int:
-        """Returns a sequence for orders that are not stored. It is above this manager's earlier ones, and above
-        those of earlier leaders (``numbering.py``)."""
+        """Returns a sequence number for orders that belong to no stored operation. It is above this manager's
+        earlier numbers, and above those of earlier leaders (``numbering.py``).
+        """
         if self._skipped_eras or self._store.can_store(features.COUNTED_ORDERS):
             counted = counted_number(self._queries.term, self._store.view.index)
             lowest = counted + self._skipped_eras * NUMBERS_PER_ERA
@@ -51,8 +57,10 @@ class JobRunner:
         return self._sequence
 
     def skip_ahead(self, refused_sequence: int) -> None:
-        """Makes ``next_sequence`` much higher. Call it if a node has a later order that nothing accounts for: from
-        a clock that was ahead, or from an earlier restore of the same backup of the swarm."""
+        """Makes the numbers of ``next_sequence`` much higher. Call it when a node refuses an order because it has
+        a later order that nothing accounts for: from a clock that was ahead, or from an earlier restore of the
+        same backup of the swarm.
+        """
         # Several orders may be refused at once, and one skip answers them all.
         if refused_sequence > self._sequence_at_skip and self._skipped_eras < _MAX_SKIPPED_ERAS:
             self._skipped_eras += 1
@@ -67,9 +75,12 @@ class JobRunner:
         on_status: OnStatus = lambda _position, _status, _waits_for: None,
         unreachable_s: float = UNREACHABLE_S,
     ) -> list[bytes]:
-        """The results of the jobs. Raises the error of one, with its host's name; if that is retryable, the orders
-        may be given again with a higher ``sequence``. Jobs go on when this is cancelled or fails, until they are
-        replaced or their lease ends."""
+        """Runs the jobs on their nodes at the same time, and returns their results in the same order.
+
+        If a job fails, its error is raised with the name of its host. After a retryable error, the orders may be
+        given again with a higher ``sequence``. When this call is cancelled or fails, the jobs continue until they
+        are replaced or their lease ends.
+        """
         follows = [
             asyncio.ensure_future(self._follow(order, key, sequence, position, on_status, unreachable_s))
             for position, order in enumerate(orders)
@@ -92,6 +103,9 @@ class JobRunner:
     async def _follow(
         self, order: Order, key: str, sequence: int, position: int, on_status: OnStatus, unreachable_s: float
     ) -> bytes:
+        """Polls one job until it ends, and returns its result. A node that does not answer is retried for
+        ``unreachable_s``.
+        """
         status, heard_s, name = NodeJobStatus(), self._clock.monotonic(), order.node_id
         while not status.ended:
             node = self._store.view.nodes.get(order.node_id)
@@ -127,8 +141,11 @@ class JobRunner:
 
 
 def relay_for(view: View, ends: Sequence[str], leader_id: str) -> str:
-    """The address of the manager that relays a stream: that of one of its ends, so that the data crosses the
-    network only once, or else the leader's, which is the only one known to work."""
+    """Returns the address of the manager that relays a stream between the nodes ``ends``.
+
+    A manager among these nodes is preferred, so that the data crosses the network only once. Otherwise it is the
+    leader, the only manager that is known to work.
+    """
     managers = {node.id: node.manager_status for node in view.nodes.managers()}
     for node_id in (*sorted(ends, key=lambda end: (end == leader_id, end)), leader_id):
         if (status := managers.get(node_id)) is not None and status.addr:

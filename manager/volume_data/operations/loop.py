@@ -25,22 +25,23 @@ from pyswarm.proto import jobs as actions
 
 log = get_logger("operations")
 
-#: How often a step is repeated after errors that may pass, and how long the first repetition waits.
+#: How often a step is retried after retryable errors, and the delay before the first retry.
 MAX_RETRIES, RETRY_S = 5, 1.0
-#: How long a node is waited for while that keeps a service down, or only to remove what was left.
+#: How long an unreachable node is waited for while the operation keeps tasks stopped, or only has to clean up.
 SHORT_WAIT_S = 45.0
 #: How long a task may take to stop beyond its grace period.
 STOP_TIMEOUT_S = 60.0
 _POLL_S = 1.0
 _PRUNE_INTERVAL_S = 600.0
-#: The rate is that of the last few seconds.
+#: The period over which the transfer rate is measured.
 RATE_WINDOW_S = 5.0
 
 
 class StepProgress:
-    """The progress of one step. Both ends of a stream count the same bytes, so the furthest job counts.
+    """The progress of an operation's present step, gathered from its jobs.
 
-    It changes every second, so it is kept in the leader's memory only.
+    Both ends of a stream count the same bytes, so the furthest job counts. The progress changes every second, so
+    it is kept in the leader's memory only.
     """
 
     def __init__(self, waits_for: str = "") -> None:
@@ -49,14 +50,14 @@ class StepProgress:
         self._samples: deque[tuple[float, int]] = deque()
 
     def note(self, position: int, status: NodeJobStatus, waits_for: str, now_s: float) -> None:
-        """Takes in what is known of one of the step's jobs."""
+        """Records the latest status of the step's job at ``position``, and what that job waits for."""
         self._jobs[position], self._waits_for[position] = status, waits_for
         self._samples.append((now_s, max(job.done_bytes for job in self._jobs.values())))
         while len(self._samples) > 2 and now_s - self._samples[1][0] >= RATE_WINDOW_S:
             self._samples.popleft()
 
     def shown(self) -> OperationProgress:
-        """What users are told."""
+        """Returns the progress as users see it: bytes done and in total, the rate, and what the step waits for."""
         waits_for = next(filter(None, self._waits_for.values()), "")
         if not self._samples:
             return OperationProgress(waits_for=waits_for)
@@ -73,7 +74,9 @@ class StepProgress:
 
 
 class OperationLoop(StoreLoop):
-    """Runs one task for each operation that has not ended."""
+    """Drives each unfinished operation through its steps, in an asyncio task of its own, and deletes old
+    operations that have ended.
+    """
 
     name = "operations"
 
@@ -98,7 +101,7 @@ class OperationLoop(StoreLoop):
         )
 
     def progress(self, operation_id: str) -> OperationProgress:
-        """How far the operation's present step is."""
+        """Returns the progress of the operation's present step."""
         return self._progress.get(operation_id, StepProgress()).shown()
 
     async def run(self) -> None:
@@ -133,6 +136,9 @@ class OperationLoop(StoreLoop):
         self.wake_in(self._prune_at_s - self.clock.monotonic())
 
     async def _drive(self, operation_id: str) -> None:
+        """Runs an operation's steps, or its cleanup, until the operation has ended. A step is interrupted when the
+        stored operation changes, as by a cancellation.
+        """
         #: The nodes that may have a job of the operation.
         busy: set[str] = set()
         while (op := self.store.view.operations.get(operation_id)) is not None and not op.state.ended:
@@ -150,7 +156,9 @@ class OperationLoop(StoreLoop):
             await self._changed.wait()
 
     async def _save(self, op: Operation, change: Callable[[Transaction], Operation]) -> None:
-        """Stores what follows from ``op``, unless it was cancelled meanwhile."""
+        """Stores the operation that ``change`` returns, unless ``op`` has changed in the store meanwhile, as by a
+        cancellation.
+        """
         await self.store.update(
             lambda tx: tx.update(change(tx)) if _is_current(tx.view, op) else None, reason=steps.title(op)
         )
@@ -161,6 +169,7 @@ class OperationLoop(StoreLoop):
         return self._kinds[op.spec.kind]
 
     async def _step(self, op: Operation, busy: set[str]) -> None:
+        """Runs one step of the operation and stores its outcome: the next step, a retry, or the failure."""
         on_error: Callable[[str], Operation] = partial(steps.aborted, op)
         try:
             await self._stop_tasks(op)
@@ -210,7 +219,9 @@ class OperationLoop(StoreLoop):
             await self._wait(op, f"{name} to stop")
 
     async def _clean_up(self, op: Operation, busy: set[str]) -> None:
-        """Cancels the operation's jobs, and has nodes remove what is left. Each node does what it can."""
+        """Cancels the jobs of a failed or cancelled operation, has nodes remove what it has left, and ends it. A
+        node that fails to clean up only causes a warning.
+        """
         self._progress[op.id] = StepProgress("nodes to clean up")
         orders, warnings = [], []
         try:
@@ -231,7 +242,9 @@ class OperationLoop(StoreLoop):
         await self._save(op, lambda tx: _cleaned_up(tx, op, warnings))
 
     async def _attempt(self, op: Operation, order: Order) -> str:
-        """Gives an order of the cleanup; returns a warning if it fails."""
+        """Runs one order of the cleanup. Returns a warning if that may have left data behind, and else an empty
+        text.
+        """
         try:
             await self._jobs.run(op.id, op.sequence, [order], unreachable_s=SHORT_WAIT_S)
         except NotLeader:

@@ -1,6 +1,11 @@
-"""Moves a group's volumes to another node: copies them in rounds while their tasks run, and once more while those
-are stopped. Until the claims change, the source is the volume; it is removed last. A volume with a synchronous
-standby is not copied: the target is made its standby, and the two hosts then exchange their roles. Pure."""
+"""The operation that moves a group's volumes to another node. Pure.
+
+1. The volumes are copied in rounds while their tasks run, and once more while the tasks are stopped.
+2. Until the records change their node, the source is the volume. The source is removed last, and a path is never
+   removed.
+3. A volume with a synchronous standby is not copied. The target is made its standby, and the two hosts then
+   exchange their roles.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Final
@@ -56,7 +61,7 @@ MAX_ROUNDS = 6
 
 
 class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
-    """What is stored with the operation."""
+    """The state that a move operation stores between its steps."""
 
     source_id: str
     target_id: str
@@ -69,17 +74,19 @@ class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
     epochs: dict[str, int] = {}
     #: The names of the volumes with a synchronous standby, which are not among ``volumes``.
     synchronous: tuple[str, ...] = ()
-    #: Likewise the paths that are copied as parts of others.
+    #: The paths that are copied as parts of other paths, and are not among ``volumes`` either.
     inner: tuple[str, ...] = ()
 
     @property
     def names(self) -> list[str]:
-        """Of all its volumes."""
+        """The names of all volumes and paths that move."""
         return [*(each.name for each in self.volumes), *self.synchronous, *self.inner]
 
 
 def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
-    """Stores the move of a volume and of those that belong with it. Raises FailedPrecondition."""
+    """Starts the move of a volume to ``target``, with the other volumes that its group has on the same node.
+    Raises FailedPrecondition.
+    """
     group = group_of(tx.view, volume)
     volumes = group.beside_first
     for each in volumes:
@@ -116,7 +123,7 @@ def _as_asked(volume: Volume) -> MovedVolume:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """What to do now."""
+    """Returns the next step of a move, or what it waits for."""
     decide = {
         CATCHING_UP: _catch_up,
         MEASURING: _measure,
@@ -133,14 +140,18 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(view: View, op: Operation) -> Sequence[Order]:
-    """Removes the copies that no task can mount yet. Unused btrfs copies go with those of standbys."""
+    """Returns the order that removes the target's copies which no task can mount yet. Unused btrfs copies are
+    removed later, by the loop that looks after standbys.
+    """
     move = steps.data_of(op, VolumeMove)
     has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
     return [_about_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
 
 
 def needs_another_round(rounds: Sequence[int]) -> bool:
-    """Whether a further round while the tasks run would shorten their downtime."""
+    """Returns whether another round of copying while the tasks run would shorten their downtime. ``rounds`` has
+    the bytes that each round has sent.
+    """
     is_shrinking = len(rounds) < 2 or rounds[-1] <= rounds[-2] // 2
     return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
 
@@ -218,7 +229,9 @@ def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _quota(moved: MovedVolume) -> dict[str, str]:
-    """The only option of a plain volume whose files the engine keeps."""
+    """Returns only the ``size`` option of a moved volume, the one option that is passed on for a plain volume
+    whose files the engine keeps.
+    """
     return {key: value for key, value in moved.options.items() if key == "size"}
 
 
@@ -229,7 +242,9 @@ def _prepare(view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
-    """One volume's part of a round."""
+    """Returns the jobs that copy the next volume in the present round. After the round's last volume, it decides
+    whether another round runs before the tasks stop.
+    """
     moved, is_last = move.volumes[move.position], op.step == FINISHING
     orders: Sequence[Order]
     if moved.file_system == BTRFS:
@@ -262,7 +277,9 @@ def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _unchanged(view: View, move: VolumeMove) -> list[Volume]:
-    """The source volumes. Raises FailedPrecondition if their tasks could no longer follow them."""
+    """Returns the source volumes of a move. Raises FailedPrecondition if they can no longer move as planned, as
+    when their tasks could not follow them.
+    """
     volumes = [_source(view, move, name) for name in move.names]
     for volume in volumes:
         group = group_of(view, volume)
@@ -276,7 +293,9 @@ def _unchanged(view: View, move: VolumeMove) -> list[Volume]:
 
 
 def _install(view: View, op: Operation, move: VolumeMove) -> Run:
-    """Gives one copy its name. With the last one, the claims move."""
+    """Returns the job that makes the next copy on the target a volume that tasks can mount. After the last copy,
+    the records of all volumes change their node.
+    """
     moved = move.volumes[move.position]
     if moved.file_system == BTRFS:
         order = replicas.promote_order(_source(view, move, moved.name), move.target_id)
@@ -291,7 +310,7 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
             return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
         for name in (*move.inner, *(each.name for each in move.volumes)):
             _switch(tx, _source(tx.view, move, name), move.target_id, epochs.get(name, 0))
-        # Those that share only a network with the volumes' tasks have run until now.
+        # Tasks that share only a network namespace with the volumes' tasks have run until now.
         for slot in group_of(tx.view, tx.view.volumes.find(volume_id(move.target_id, moved.name))).slots:
             replace_tasks(tx, *slot, move.source_id, op.spec.kind + OF_ITS_VOLUME)
         return advanced(op, STARTING, stops=())
@@ -311,6 +330,9 @@ def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None
 
 
 def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
+    """Waits until the group's tasks have started on the target, after which the source may be removed. A task that
+    cannot start only causes a warning.
+    """
     copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
     warnings, has_started = [], False
     for slot in sorted({slot for volume in copies if volume is not None for slot in group_of(view, volume).slots}):
@@ -350,11 +372,14 @@ _STARTED = (TaskState.RUNNING, TaskState.COMPLETE)
 
 
 def _why(task: Task) -> str:
-    """What keeps a task from starting by itself."""
+    """Returns what keeps a task from starting, or an empty text if nothing does or only an operation holds it."""
     return task.waiting_for or ("" if HELD in task.status.err else task.status.err)
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
+    """Returns the last step of a move, which removes the named volumes from the source. If it cannot, the move
+    completes with a warning.
+    """
     source, target = view.nodes.display_name(move.source_id), view.nodes.display_name(move.target_id)
     removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
     names = [moved.name for moved in removed.volumes]

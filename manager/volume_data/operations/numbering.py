@@ -8,7 +8,7 @@
 """
 
 NUMBERS_PER_ERA = 2**48
-#: These two leave room for a leader that counts upwards from its number.
+#: The steps for a term and for an index, which leave room for a leader that counts upwards from its number.
 _NUMBERS_PER_TERM = 2**28
 _NUMBERS_PER_INDEX = 16
 

@@ -1,4 +1,4 @@
-"""How a recovery or a move makes room at a path of a node. Pure.
+"""Makes room at a path of a node for a recovery or a move, by renaming the outdated copy that is there. Pure.
 
 The directory is the user's. So an outdated copy stays where it is until its place is needed, and is only renamed.
 """
@@ -38,7 +38,9 @@ def making_room(
     names: Iterable[str],
     on_error: Callable[[str], Operation] | None = None,
 ) -> Run | None:
-    """The step that renames the node's outdated copy of one of the paths; None once there is none."""
+    """Returns the step that renames the node's outdated copy of one of the paths in ``names``, or None once no
+    such copy is left.
+    """
     path = next((name for name in names if is_path(name) and outdated_on(view, node_id, name)), "")
     if not path:
         return None
@@ -66,8 +68,9 @@ def _record_unsent(tx: Transaction, node_id: str, spec: VolumeSpec) -> None:
 
 
 def note_inner_copies(tx: Transaction, former: Volume, node_id: str) -> None:
-    """A path that has got to another node has taken along what lies in it. For a path with a record of its own,
-    that is an outdated copy."""
+    """Records an outdated copy on the node for each recorded path that lies inside the path ``former``. Call it
+    when ``former`` gets to that node, as it takes their files along.
+    """
     for inner in recorded_inside(tx.view, former.node_id, former.spec.name) if is_path(former.spec.name) else ():
         copy = OutdatedCopy(node_id=node_id, epoch=inner.replication.epoch, seen_at=tx.now)
         others = (each for each in inner.outdated if each.node_id != node_id)

@@ -1,7 +1,8 @@
 """Gives services another port host, in a failover or a drain. Pure.
 
-``manager/tasks/scheduler/port_hosts.py`` says what a port host is. A project's services that had one port host get
-the same new one if they fit there, because they may reach each other at 127.0.0.1.
+A *port host* is the node on which a service stays because clients expect its ports there
+(``manager/tasks/scheduler/port_hosts.py``). A project's services that had one port host get the same new node if
+they fit there, because they may reach each other at 127.0.0.1.
 """
 
 from collections.abc import Callable, Collection, Iterable
@@ -20,7 +21,9 @@ from pyswarm.manager.volume_data.operations.targets import TargetCapacity, requi
 
 
 def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
-    """Returns the groups of the services whose label names the node, whether they have volumes or not."""
+    """Returns the groups of the services whose port host label names the node, whether they have volumes or
+    not.
+    """
     labelled = [service for service in view.services.values() if _port_host_id(service) == node_id]
     found: list[Group] = []
     for service in sorted(labelled, key=lambda service: service.spec.name):
@@ -32,7 +35,7 @@ def labelled_groups(view: View, groups: Groups, node_id: str) -> list[Group]:
 
 
 def is_held_on(view: View, group: Group, node_id: str) -> bool:
-    """Returns whether the group stays on the node for its ports, and not for any data."""
+    """Returns whether the group stays on the node because that is its port host, and not for any data."""
     node = port_host_of(group, view.nodes.get)
     return node is not None and node.id == node_id
 
@@ -45,16 +48,16 @@ def new_port_host(
     placed: Collection[tuple[Group, str]],
     check: Callable[[Group, Node], LossObstacle | None] = lambda _group, _node: None,
 ) -> Node | LossObstacle:
-    """Returns the node to which a group without volumes can go, or why there is none.
+    """Returns the new port host for a group without volumes, or why no node can take the group.
 
-    ``placed`` are the other groups that leave the old node, each with the ID of its new one. ``check`` returns a
+    ``placed`` are the other groups that leave the old node, each with the ID of its new node. ``check`` returns a
     further reason against a node.
     """
     projects = _projects_with_port_host(group)
     preferred_ids = {node_id for other, node_id in placed if projects & _projects_with_port_host(other)}
 
     def rank(node: Node) -> tuple[bool, bool, int, str]:
-        # The first node's problem is reported, and one that is drained on purpose says least.
+        # The first node's problem is reported, so nodes that are not active go last: their problem says least.
         is_closed = node.spec.availability is not NodeAvailability.ACTIVE
         tasks = sum(task.is_wanted for task in view.tasks.by_node(node.id))
         return is_closed, node.id not in preferred_ids, tasks, node.description.hostname
@@ -73,7 +76,9 @@ def new_port_host(
 
 
 def set_port_host(tx: Transaction, service_ids: Iterable[str], node_id: str) -> None:
-    """Makes the node the port host of those of the services that have one. That is no update: no task restarts."""
+    """Makes the node the port host of those of the services that have a port host. Only a label changes, so no
+    task restarts.
+    """
 
     def relabelled(spec: ServiceSpec) -> ServiceSpec:
         return replace(spec, labels={**spec.labels, PORT_HOST_LABEL: node_id})
@@ -88,7 +93,9 @@ def set_port_host(tx: Transaction, service_ids: Iterable[str], node_id: str) -> 
 
 
 def move_port_hosts(tx: Transaction, node_id: str) -> list[str]:
-    """Gives the services of a node other port hosts, once its volumes have moved. Returns notes for the user."""
+    """Gives the services whose port host is this node another port host, once its volumes have moved. Returns
+    notes for the user.
+    """
     view, hostname = tx.view, tx.view.nodes.display_name(node_id)
     groups = labelled_groups(view, Groups(view.services.values(), view.volumes.values()), node_id)
     capacity = TargetCapacity(view, view.nodes.values())

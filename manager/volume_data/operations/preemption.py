@@ -1,17 +1,21 @@
-"""Frees a volume for work that is no operation, such as its removal."""
+"""Cancels a volume's preemptible operation for work that is not an operation itself, such as the volume's
+removal.
+"""
 
 from pyswarm.common.runtime.asyncio_tasks import until_first_ends
 from pyswarm.common.runtime.clock import Clock
 from pyswarm.manager.consensus.state import Store, Transaction
 from pyswarm.manager.volume_data.operations import steps
 
-#: The node may be away, and then its part does not matter.
+#: How long to wait for the cancelled operation to end. Its node may be down, and then its cleanup does not matter.
 _MAX_WAIT_S = 10.0
 _POLL_S = 0.1
 
 
 async def preempt(store: Store, clock: Clock, volume_id: str) -> None:
-    """Cancels the volume's preemptible operation, and waits until its node has let go of the files."""
+    """Cancels the volume's preemptible operation, such as a default backup, and waits a few seconds at most until
+    its node has stopped using the files.
+    """
 
     def cancel(tx: Transaction) -> None:
         if (op := steps.preemptible_on(tx.view, volume_id)) is not None and not op.is_committed:

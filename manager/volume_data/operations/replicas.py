@@ -13,7 +13,7 @@ from pyswarm.proto import jobs as actions
 
 
 def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> ReplicaOrder:
-    """Describes the volume and the node of its copy."""
+    """Returns the body of a job about the volume's copy on the node ``target_id``."""
     return ReplicaOrder(
         uid=volume.uid,
         name=volume.spec.name,
@@ -26,13 +26,17 @@ def replica_order(volume: Volume, target_id: str, began_at_s: int = 0) -> Replic
 
 
 def round_orders(volume: Volume, target_id: str, began_at_s: int = 0) -> tuple[Order, Order]:
-    """Bring the target's copy up to date. The result of the first is the number of bytes sent."""
+    """Returns the orders to send and to receive, which bring the target's copy of a volume up to date. The result
+    of the first order is the number of bytes sent.
+    """
     return _transfer(volume.node_id, replica_order(volume, target_id, began_at_s))
 
 
 def set_orders(volumes: Sequence[Volume], target_id: str, began_at_s: int, set_id: str) -> list[tuple[Order, ...]]:
-    """The steps of a round for volumes of one node: their snapshots of one moment, and then the orders of
-    ``round_orders`` for each. The target's copies change only with the last step."""
+    """Returns the steps of one replication round for several volumes of one node: the order that snapshots them at
+    one moment, and then the orders to send and to receive each volume. The target's copies change only with the
+    last step.
+    """
     uids, node_id = tuple(volume.uid for volume in volumes), volumes[0].node_id
     bodies = [
         msgspec.structs.replace(replica_order(volume, target_id, began_at_s), set_id=set_id, set_uids=uids)
@@ -50,12 +54,16 @@ def _transfer(node_id: str, body: ReplicaOrder) -> tuple[Order, Order]:
 
 
 def promote_order(volume: Volume, target_id: str) -> Order:
-    """Makes the target's copy the volume that tasks mount. The result is its epoch."""
+    """Returns the order that makes the target's copy the volume that tasks mount. The job's result is the new
+    epoch.
+    """
     return Order.of(target_id, actions.PROMOTE_REPLICA, replica_order(volume, target_id))
 
 
 def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
-    """The state after the copy on a node was promoted. A standby on a third node still has its data."""
+    """Returns a volume's replication state after its copy on the node ``target_id`` was promoted. A standby on a
+    third node is kept, unless the promoted copy was of a later epoch.
+    """
     new = Replication(epoch=max(epoch, state.epoch + 1), synchronous=state.synchronous)
     if state.standby_node_id == target_id or state.newer_node_id:
         return new
@@ -63,6 +71,6 @@ def promoted(state: Replication, target_id: str, epoch: int) -> Replication:
 
 
 def age_s(volume: Volume, now: datetime) -> int | None:
-    """The age of the volume's standby, rounded up; None without one."""
+    """Returns the age of the volume's asynchronous standby in seconds, rounded up, or None if it has none."""
     copied_at = volume.replication.copied_at
     return None if copied_at is None else max(math.ceil((now - copied_at).total_seconds()), 0)

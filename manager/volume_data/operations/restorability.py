@@ -39,13 +39,13 @@ from pyswarm.manager.tasks.scheduler import constraints
 from pyswarm.manager.tasks.scheduler.scheduler import policy_of
 from pyswarm.manager.volume_data.operations import steps
 
-#: What nodes have said about paths, by the id that a record of each has or would have.
+#: What nodes have reported about paths, by the volume ID that a record of each path has or would have.
 PathReports = Mapping[str, PathInfo]
 _MAX_REASON_CHARS = 400
 
 
 class RestoreRefusal(NamedTuple):
-    """Why a path cannot be restored, and what to do. Both are phrases without a full stop."""
+    """The reason why a path cannot be restored, and the remedy. Both are phrases without a full stop."""
 
     cause: str
     remedy: str
@@ -146,7 +146,9 @@ def _why_others_are_replaced(view: View, record: Volume, reports: PathReports) -
 
 
 def why_backups_are_not_restorable(view: View, record: Volume, reports: PathReports) -> RestoreRefusal | None:
-    """Returns why the newest backup of a recorded path, or its first one, could not be restored in place."""
+    """Returns why the newest backup of a recorded path could not be restored in place, or None if it could. A path
+    without a backup is judged only if it is going to get backups.
+    """
     node = view.nodes.get(record.node_id)
     newest = next((copy.backup for copy in copies_of(view, record) if copy.backup is not None), None)
     if node is None or (newest is None and not _gets_backups(view, record)):
@@ -195,7 +197,9 @@ def require_paths(view: View, node: Node, names: Iterable[str]) -> None:
 
 
 def recorded_inside(view: View, node_id: str, path: str) -> list[Volume]:
-    """Returns the node's other records that lie in the path, without the data that a mount point has kept."""
+    """Returns the node's other recorded paths that lie inside ``path``. Replaced data that a mount point keeps
+    inside itself is left out.
+    """
     inner = []
     for name, record in sorted(paths_on(view, node_id).items()):
         if name != path and is_within(name, path) and f"/{KEPT_DIRECTORY}/" not in name.removeprefix(path):

@@ -1,6 +1,7 @@
-"""Waits until a volume has got a synchronous standby, or has given it up. Pure.
+"""The operation that waits until a volume has got a synchronous standby, or has given it up. Pure.
 
-``manager.volume_data.synchronous`` does the work, also after this has failed. So it locks no volume.
+``manager.volume_data.synchronous`` does the work, even after this operation has failed. So the operation locks no
+volume.
 """
 
 from collections.abc import Sequence
@@ -31,7 +32,7 @@ class _Change(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume, former: VolumeSettings) -> Operation:
-    """Stores the operation for a volume whose settings were changed from ``former``."""
+    """Starts the operation that waits for the standby of a volume whose settings were changed from ``former``."""
     name = f"{hostname_of(tx.view, volume)}/{volume.spec.name}"
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels)
     stored = tx.view.volumes.find(volume.id)
@@ -43,7 +44,9 @@ def begin(tx: Transaction, volume: Volume, former: VolumeSettings) -> Operation:
 
 
 def continued(op: Operation, volume: Volume, former: VolumeSettings) -> Operation:
-    """Another operation that goes on as one of this kind, so that its user waits for the standby too."""
+    """Returns another operation, such as a conversion, turned into a standby change, so that its user waits for
+    the standby too.
+    """
     spec = replace(op.spec, kind=KIND, volumes=())
     return steps.advanced(op, _step(volume), _change(volume, former), spec=spec, stops=(), is_committed=False)
 
@@ -58,7 +61,9 @@ def undo(tx: Transaction, op: Operation) -> None:
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """Completes once the standby is current, or the volume is an ordinary one again."""
+    """Completes the operation once the standby is current, or once the volume has given it up, and waits until
+    then. Raises FailedPrecondition if the hosts are stuck.
+    """
     change = steps.data_of(op, _Change)
     if (volume := _volume(view, change)) is None:
         raise NotFound("the volume was removed")
@@ -79,7 +84,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """The hosts follow the volume's settings."""
+    """Returns no orders, as the hosts follow the volume's settings by themselves."""
     return ()
 
 

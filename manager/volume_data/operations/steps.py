@@ -1,4 +1,9 @@
-"""What operations of all kinds consist of, and the changes of their stored state. Pure."""
+"""The building blocks of all long operations, and the changes of their stored state. Pure.
+
+The leader asks an operation's ``Kind`` for the next step, which is a ``Run`` or a ``Wait``. A ``Run`` gives nodes
+their ``Order``, and then stores the operation at its next step. A failed or cancelled operation is *aborting*
+until its nodes have cleaned up.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
@@ -25,7 +30,8 @@ MAX_RUNNING = 200
 #: Operations that have ended are listed for a day, but only the latest of them.
 KEEP_FOR, MAX_KEPT = timedelta(days=1), 200
 DRAIN = "drain"
-#: The kind that only reports the deletion of backups for lack of space, which later operations must not hide.
+#: The kind of operation that only reports backups which were deleted for lack of space. Later operations do not
+#: push it out of the list.
 EVICTION = "eviction"
 
 
@@ -40,14 +46,18 @@ class Order(NamedTuple):
 
     @staticmethod
     def of(node_id: str, action: JobKind[Request, Any], request: Request, peer: str = "") -> "Order":
-        """The order for one of the jobs in ``proto.jobs``."""
+        """Returns the order for a node to do one of the jobs in ``proto.jobs``, with the request encoded."""
         return Order(node_id, action.name, encode_body(request, action.request), peer)
 
 
 class Run(NamedTuple):
-    """Has nodes do their jobs at once, at most one each. ``then`` gets the results in the same order, and returns
-    the operation as it is to be stored, together with whatever else it changes in the transaction.
-    ``on_error`` does so in place of a failure, for a step that the operation can do without."""
+    """A step of an operation: jobs that nodes do at the same time, at most one each, and what follows from their
+    results.
+
+    ``then`` gets the results in the same order, and returns the operation as it is to be stored. It may change
+    other objects in the same transaction. If the step fails, ``on_error`` gets the reason and returns the
+    operation to store, which is otherwise aborted.
+    """
 
     orders: Sequence[Order]
     then: Callable[[Transaction, Sequence[bytes]], Operation]
@@ -55,20 +65,26 @@ class Run(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """Nothing is to be done until something changes. ``why`` follows "waiting for"."""
+    """The answer of an operation that can do nothing until something changes. ``why`` completes the words "waiting
+    for".
+    """
 
     why: str
 
 
 class Kind(Protocol):
-    """A module that decides about the operations of one kind. A PyswarmError from it fails the operation."""
+    """The interface of a module that decides the steps of one kind of operation. A PyswarmError from it fails the
+    operation, after some retries if the error is retryable.
+    """
 
     def next_step(self, view: View, op: Operation) -> Run | Wait:
-        """What to do now. It is asked only while the tasks of ``op.stops`` are stopped."""
+        """Returns the operation's next step, or what it waits for. The loop stops the tasks of the volumes in
+        ``op.stops`` before it runs a step.
+        """
         ...
 
     def cleanup(self, view: View, op: Operation) -> Sequence[Order]:
-        """The orders that remove what a failed or cancelled operation has left."""
+        """Returns the orders that remove what a failed or cancelled operation has left on nodes."""
         ...
 
 
@@ -81,8 +97,11 @@ def begin(
     stops: tuple[str, ...] = (),
     preempt: bool = False,
 ) -> Operation:
-    """Stores a new operation. Raises FailedPrecondition if another one uses one of its volumes; with ``preempt``
-    that one fails instead."""
+    """Stores a new operation, and returns it.
+
+    Raises FailedPrecondition if another operation uses one of its volumes. With ``preempt``, that operation fails
+    instead. A preemptible operation always gives way.
+    """
     for volume_id in spec.volumes:
         while preempt and (other := running_on(tx.view, volume_id)) is not None:
             failed = aborted(other, f"it was interrupted by the {spec.kind} of {spec.name}")
@@ -99,19 +118,23 @@ def begin(
 
 
 def unfinished(view: View) -> list[Operation]:
-    """The operations that have not ended."""
+    """Returns the operations that have not ended."""
     return [op for op in view.operations.values() if not op.state.ended]
 
 
 def running_on(view: View, volume_id: str) -> Operation | None:
-    """The operation that uses a volume, unless it is preemptible."""
+    """Returns the unfinished operation that has locked the volume, or None. Preemptible operations do not
+    count.
+    """
     return next(
         (op for op in unfinished(view) if volume_id in op.spec.volumes and not op.spec.is_preemptible), None
     )
 
 
 def preemptible_on(view: View, volume_id: str) -> Operation | None:
-    """The operation that uses a volume only until another one begins."""
+    """Returns the unfinished preemptible operation on the volume, which gives way to any other operation, or
+    None.
+    """
     return next((op for op in unfinished(view) if volume_id in op.spec.volumes and op.spec.is_preemptible), None)
 
 
@@ -125,29 +148,31 @@ def require_idle(view: View, volume_id: str) -> None:
 
 
 def require_upgraded(node: Node, needed_format: int = features.VOLUME_JOBS) -> None:
-    """Raises FailedPrecondition for a node whose release does no jobs, or not those of a later feature."""
+    """Raises FailedPrecondition if the node's release is too old for ``needed_format``, by default for any jobs on
+    volumes.
+    """
     if read_by(node.description) < needed_format:
         name = node.display_name
         raise FailedPrecondition(f"{name} runs an earlier release of pyswarm: upgrade it first")
 
 
 def title(op: Operation) -> str:
-    """``move of h1/data``, for messages."""
+    """Returns the operation's name for messages, such as ``move of h1/data``."""
     return f"{op.spec.kind} of {op.spec.name}"
 
 
 def data_of(op: Operation, of: type[T]) -> T:
-    """What the operation's kind has stored with it."""
+    """Returns the state that the operation's kind has stored with it, decoded as the type ``of``."""
     return decoded(op.data, of)
 
 
 def result_of(action: JobKind[Any, Result], data: bytes) -> Result:
-    """The result of a job. Raises FailedPrecondition."""
+    """Returns the decoded result of a node's job. Raises FailedPrecondition if it cannot be decoded."""
     return decoded(data, action.result)
 
 
 def decoded(data: bytes, of: type[T]) -> T:
-    """Decodes what a node may have made up. Raises FailedPrecondition."""
+    """Decodes untrusted bytes from a node as the type ``of``. Raises FailedPrecondition if they are invalid."""
     try:
         return decode_body(data, of)
     except UNREADABLE_DATA as exc:
@@ -155,36 +180,42 @@ def decoded(data: bytes, of: type[T]) -> T:
 
 
 def advanced(op: Operation, step: str, data: msgspec.Struct | None = None, **fields: Any) -> Operation:
-    """The operation at its next step, which may have the same name."""
+    """Returns the operation at its next step, which may have the same name. ``data`` replaces its stored state,
+    and ``fields`` its other fields.
+    """
     stored = op.data if data is None else msgspec.msgpack.encode(data)
     return replace(op, step=step, data=stored, sequence=op.sequence + 1, retries=0, **fields)
 
 
 def repeated(op: Operation) -> Operation:
-    """The operation with its present step begun again."""
+    """Returns the operation set up to retry its present step."""
     return replace(op, sequence=op.sequence + 1, retries=op.retries + 1)
 
 
 def completed(op: Operation, result: str = "") -> Operation:
-    """The operation after its last step."""
+    """Returns the operation marked as completed, with its result."""
     return replace(op, state=OperationState.COMPLETED, step="", data=b"", stops=(), result=result)
 
 
 def aborted(op: Operation, error: str) -> Operation:
-    """The operation after it has failed or, without an ``error``, was cancelled. Its tasks may start at once."""
+    """Returns the operation marked as aborting: it has failed with ``error`` or, if that is empty, was cancelled.
+    The tasks that it has stopped may start at once. An operation that is not running is returned as it is.
+    """
     if op.state is not OperationState.RUNNING:
         return op
     return replace(op, state=OperationState.ABORTING, sequence=op.sequence + 1, stops=(), error=error)
 
 
 def cleaned_up(op: Operation, warnings: Sequence[str] = ()) -> Operation:
-    """The end of an aborted operation."""
+    """Returns an aborted operation in its final state, failed or cancelled, once its nodes have cleaned up."""
     state = OperationState.FAILED if op.error else OperationState.CANCELLED
     return replace(op, state=state, data=b"", stops=(), warnings=(*op.warnings, *warnings))
 
 
 def cancelled(op: Operation) -> Operation:
-    """The operation after a user has cancelled it. Raises FailedPrecondition if it is too late."""
+    """Returns the operation as aborted by a user's cancellation. Raises FailedPrecondition if it is too late to
+    cancel.
+    """
     if op.state in (OperationState.COMPLETED, OperationState.FAILED):
         raise FailedPrecondition(f"the {title(op)} has already {op.state.value}")
     if op.is_committed and op.state is OperationState.RUNNING:
@@ -193,7 +224,9 @@ def cancelled(op: Operation) -> Operation:
 
 
 def expired(operations: Iterable[Operation], now: datetime) -> list[Operation]:
-    """The ended operations that are no longer kept."""
+    """Returns the ended operations to delete: those older than a day, and those beyond the latest ``MAX_KEPT``,
+    except reports of evictions.
+    """
     ended = sorted((op for op in operations if op.state.ended), key=lambda op: op.updated_at, reverse=True)
     return [
         op

@@ -22,7 +22,8 @@ from pyswarm.manager.volume_data.operations.steps import Wait, running_on
 from pyswarm.manager.volume_data.roles import decisions
 from pyswarm.manager.volume_data.roles.nodes import standby_id, why_incapable, why_no_room
 
-#: A primary that waits for a standby which is up usually connects to it within seconds.
+#: How long a primary must have waited for a standby that is up before a user may let it continue alone. The two
+#: usually connect within seconds.
 KEEP_AFTER = timedelta(minutes=1)
 
 _UNCONFIRMED = (Condition.PRIMARY_RESTARTED, Condition.RESTORED)
@@ -36,12 +37,14 @@ _WITHOUT_PRIMARY = (
 
 
 def state_of(volume: Volume) -> Synchronous:
-    """The volume's record; one that is off if it has none."""
+    """Returns the record of the volume's synchronous standby, or an empty record, whose stage is off, if it has
+    none.
+    """
     return volume.replication.synchronous or Synchronous()
 
 
 def status_of(volume: Volume) -> SyncStatus:
-    """The volume's status; a pending one if it has none."""
+    """Returns the status of the volume's synchronous standby, or a pending status if it has none."""
     return volume.replication.sync_status or SyncStatus()
 
 
@@ -50,7 +53,9 @@ def _store(tx: Transaction, volume: Volume, state: Synchronous) -> None:
 
 
 def require_movable(view: View, volumes: Sequence[Volume], target: Node) -> None:
-    """Raises FailedPrecondition unless the node is, or can become, the standby of those that have one."""
+    """Raises FailedPrecondition if the state of a synchronous volume allows no move, or if ``target`` neither is
+    nor can become the volume's standby.
+    """
     for volume in volumes:
         condition = status_of(volume).condition
         is_going_back = volume.replication.sync_status is not None and not volume.settings.is_synchronous
@@ -73,13 +78,17 @@ def _standby_error(view: View, volume: Volume) -> str:
 
 
 def aim_at(tx: Transaction, volumes: Iterable[Volume], target_id: str) -> None:
-    """Makes that node the standby for as long as an operation uses the volumes."""
+    """Asks for the node ``target_id`` to become the synchronous standby of these volumes, for a move to that
+    node.
+    """
     for volume in volumes:
         _store(tx, volume, replace(state_of(volume), move_target_id=target_id))
 
 
 def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, since: datetime) -> Wait | None:
-    """None once that node has current standbys. Raises FailedPrecondition if it will not get them."""
+    """Returns what to wait for until the node ``target_id`` has a current standby of each volume, and None once it
+    has. Raises FailedPrecondition if it will not get them. A standby's error from before ``since`` is ignored.
+    """
     for volume in volumes:
         for node_id in (volume.node_id, target_id):
             if is_gone(view, node_id):
@@ -98,12 +107,14 @@ def wait_until_current(view: View, volumes: Iterable[Volume], target_id: str, si
 
 
 def request(tx: Transaction, volume: Volume, intent: Intent) -> None:
-    """Asks for the volume's standby to become its primary."""
+    """Stores the intent that the volume's synchronous standby becomes its primary."""
     _store(tx, volume, decisions.requested(state_of(volume), intent))
 
 
 def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
-    """None once the volumes have left their node. Raises FailedPrecondition if they stay."""
+    """Returns what to wait for until the synchronous standbys have taken over these volumes, and None once the
+    volumes have left their node. Raises FailedPrecondition if they will stay.
+    """
     for volume in filter(None, map(view.volumes.get, volume_ids)):
         state, standby = state_of(volume), view.nodes.display_name(standby_id(volume))
         if is_gone(view, standby_id(volume)):
@@ -122,7 +133,9 @@ def wait_until_switched(view: View, volume_ids: Iterable[str]) -> Wait | None:
 
 
 def release(tx: Transaction, op: Operation) -> None:
-    """Withdraws what an operation that has failed or was cancelled has asked for."""
+    """Withdraws what a failed or cancelled move has asked of synchronous volumes: its target node, and the
+    demotion of their primary.
+    """
     for volume in list(tx.view.volumes.values()):
         state = state_of(volume)
         if state.move_target_id and (running_on(tx.view, volume.id) or op).id == op.id:
@@ -131,7 +144,9 @@ def release(tx: Transaction, op: Operation) -> None:
 
 
 def waits_for_standby(view: View, volume: Volume, now: datetime) -> bool:
-    """Whether the volume's own host is up and waits in vain, so that a user may let it continue."""
+    """Returns whether the volume's own host is up and waits in vain for its synchronous standby, so that a user
+    may let it continue alone.
+    """
     status = status_of(volume)
     if not volume.is_on_drbd or is_gone(view, volume.node_id) or status.condition not in _UNCONFIRMED:
         return False
@@ -139,12 +154,16 @@ def waits_for_standby(view: View, volume: Volume, now: datetime) -> bool:
 
 
 def keep(tx: Transaction, volume: Volume) -> None:
-    """Lets the volume's own host continue without its standby."""
+    """Stores that a user has accepted the data on the volume's own host, which then continues without waiting for
+    its standby.
+    """
     _store(tx, volume, decisions.kept(state_of(volume)))
 
 
 def is_working(view: View, volume: Volume) -> bool:
-    """Whether the volume's own host is up, and has not lost it."""
+    """Returns whether the volume works on its own host: the host is up and has the volume, and the status does not
+    say that the primary is lost or has failed.
+    """
     is_lost = is_gone(view, volume.node_id) or volume.is_missing
     return not is_lost and status_of(volume).condition not in _WITHOUT_PRIMARY
 

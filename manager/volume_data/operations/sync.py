@@ -31,14 +31,18 @@ class _Data(msgspec.Struct, frozen=True):
 
 
 def begin(tx: Transaction, volume: Volume, sender: StreamEnd) -> Operation:
-    """Stores the operation. The gateway at ``sender`` sends the archive."""
+    """Starts the operation that writes a client's files into the volume. The gateway at ``sender`` sends their
+    archive.
+    """
     name = on_host(hostname_of(tx.view, volume), volume.spec.name)
     spec = OperationSpec(kind=KIND, name=name, labels=volume.spec.labels, volumes=(volume.id,))
     return steps.begin(tx, spec, _Data(volume.node_id, volume.spec.name, sender), _RECEIVING)
 
 
 def next_step(_view: View, op: Operation) -> Run:
-    """The node's job for the present step. The operation has a result only if nothing was written."""
+    """Returns the node's job for the present step: to receive the files, or to write them. The operation gets a
+    result only if nothing was written.
+    """
 
     def then(_tx: Transaction, results: Sequence[bytes]) -> Operation:
         if op.step == _RECEIVING:
@@ -51,7 +55,7 @@ def next_step(_view: View, op: Operation) -> Run:
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:
-    """Removes what the node has received."""
+    """Returns the order that removes the files which the node has received."""
     return [_order(op, actions.DISCARD_EDITS)]
 
 

@@ -1,4 +1,4 @@
-"""Which nodes can take a group's volumes together with its tasks. Pure."""
+"""Decides which nodes can take a group's volumes together with its tasks. Pure."""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
@@ -28,7 +28,9 @@ from pyswarm.manager.volume_data.operations.steps import require_upgraded, runni
 
 
 class TargetCapacity:
-    """What the scheduler would say about groups and tasks on some nodes."""
+    """A simulation of the scheduler on some nodes, which tells whether groups and tasks would fit there. It stores
+    nothing.
+    """
 
     def __init__(self, view: View, nodes: Iterable[Node]) -> None:
         self._view = view
@@ -42,7 +44,7 @@ class TargetCapacity:
         self._taken: list[tuple[Task, str]] = []
 
     def obstacle(self, group: Group, node_id: str) -> str:
-        """Why the group's tasks would not all be placed on the node; empty if they would."""
+        """Returns why the group's tasks could not all be placed on the node, or an empty text if they could."""
         filters = self._snapshot.filters_for(group)
         if not group.slots or (failed := filters.failed(self._snapshot.cluster.loads[node_id])) is None:
             return ""
@@ -51,7 +53,7 @@ class TargetCapacity:
         return f"{', '.join(names)} could not run on {self._view.nodes.display_name(node_id)}: {failed.explain(1)}"
 
     def take(self, group: Group, node_id: str) -> None:
-        """Counts the group on the node, for the groups that are asked about later."""
+        """Counts the group's tasks as placed on the node, so that later questions see their resources as taken."""
         load = self._snapshot.cluster.loads[node_id]
         for task in wanted_tasks(group):
             if not group.services[task.service_id].spec.mode.is_job:
@@ -59,20 +61,22 @@ class TargetCapacity:
                 self._taken.append((task, node_id))
 
     def schedule(self, tasks: Iterable[Task], groups: Groups, now_s: float) -> list[TaskPlacement]:
-        """Places tasks without data as the scheduler does, and counts them."""
+        """Places tasks without data in the simulation as the scheduler would, and returns their placements."""
         self._snapshot.groups = GroupNodes(groups, self._view.nodes.get)
         placements = [each for each in plan_placements(tasks, self._snapshot, now_s) if each is not None]
         self._taken += [(each.task, each.node_id) for each in placements if each.node_id]
         return placements
 
     def fits(self, task: Task, node_id: str) -> bool:
-        """Whether the node could take the task."""
+        """Returns whether the node passes the scheduler's filters for the task."""
         filters = NodeFilters(self._snapshot.requirements_of(task), self._snapshot.policy)
         return filters.failed(self._snapshot.cluster.loads[node_id]) is None
 
     @contextmanager
     def without(self, node_id: str) -> Iterator[None]:
-        """Lets a node be down for a while. What is counted meanwhile is forgotten afterwards."""
+        """Treats a node as down within the block. The placements that are made in the block are undone at its
+        end.
+        """
         cluster, counted = self._snapshot.cluster, len(self._taken)
         if (node := cluster.find(node_id)) is not None:
             cluster.observe_node(node_id, replace(node, status=NodeStatus(state=NodeState.DOWN)))
@@ -104,7 +108,9 @@ def candidate_nodes(view: View, lost: Volume) -> list[Node]:
 
 
 def require_open(group: Group, node: Node) -> None:
-    """Refuses a node on which the group's slots could not start: their tasks would stop for nothing."""
+    """Raises FailedPrecondition if a service of the group could not start tasks on the node, as it does not match
+    the service or takes no new tasks. A move there would stop the tasks for nothing.
+    """
     for service in group.services.values():
         if (fitness := Fitness(service, {})).is_open(node):
             continue
@@ -128,8 +134,9 @@ def _remedy(service: Service) -> str:
 
 
 def require_movable(view: View, group: Group) -> None:
-    """Raises FailedPrecondition unless the node of the group's first volume can send those that it has, and all
-    their tasks would follow them."""
+    """Raises FailedPrecondition unless the group's volumes can leave the node of its first volume: that node is up
+    and recent enough, and all their tasks would follow them.
+    """
     first = group.volumes[0]
     for volume in group.beside_first:
         if why := why_left_behind(view, volume):
@@ -140,7 +147,9 @@ def require_movable(view: View, group: Group) -> None:
 
 
 def require_target(view: View, group: Group, node: Node) -> None:
-    """Raises FailedPrecondition unless the node can take those volumes, and run the group's tasks."""
+    """Raises FailedPrecondition unless the node can take the group's volumes and run its tasks, or AlreadyExists
+    if it has a volume with one of their names.
+    """
     first, hostname = group.volumes[0], view.nodes.display_name(node.id)
     if node.id == first.node_id:
         raise FailedPrecondition(f"volume {first.spec.name} is on {hostname} already")
@@ -159,8 +168,10 @@ def require_target(view: View, group: Group, node: Node) -> None:
 
 
 def best_target(view: View, group: Group, excluded: Container[str] = ()) -> Node:
-    """The node to move a group to: one that has others of its volumes, or their standby, or else the one with the
-    fewest tasks. Raises FailedPrecondition if none can take it."""
+    """Returns the node to move a group to. It prefers a node that has other volumes of the group, then a node with
+    their standby, and then the node with the fewest tasks. Raises FailedPrecondition if no node can take the
+    group.
+    """
     first = group.volumes[0]
     holders = {volume.node_id for volume in group.volumes}
     standbys = {volume.replication.any_standby_id for volume in group.volumes}

@@ -42,7 +42,7 @@ _MAX_NAMED = 3
 
 
 class Measurements(NamedTuple):
-    """What the surveys of ``to_measure`` have found so far, by the volumes' IDs."""
+    """The sizes that the surveys of a project's volumes have found so far, by the volumes' IDs."""
 
     sizes_bytes: Mapping[str, int]
     #: The volumes whose survey takes too long to be waited for.
@@ -50,7 +50,7 @@ class Measurements(NamedTuple):
 
 
 class _Candidate(NamedTuple):
-    """A volume that a request covers, and its existing backups."""
+    """A volume that a request for a project's backup covers, with its existing backups."""
 
     volume: Volume
     backups: Sequence[Backup]
@@ -73,8 +73,11 @@ def begin(
     request: ProjectBackupRequest,
     measurements: Measurements,
 ) -> ProjectData:
-    """Starts the backups, unless they have to wait. The answer has each volume with the backup that it had
-    before."""
+    """Starts the backups of a project's volumes, and returns which volumes are taken or left out, each with its
+    newest backup so far.
+
+    If another backup or a survey has to end first, nothing starts, and the result's ``waits_for`` says why.
+    """
     view, candidates = tx.view, _candidates(tx.view, volumes, request)
     reasons = {
         candidate.volume.id: _why_left_out(view, candidate, request, measurements) for candidate in candidates
@@ -124,7 +127,7 @@ def _host_obstacle(view: View, volume: Volume) -> str:
 
 
 def _stored_obstacle(candidate: _Candidate) -> str:
-    """Returns why the default schedule has given a volume up, or an empty text."""
+    """Returns why the default schedule cannot back up a volume that it covers, or an empty text."""
     return _OBSTACLES.get(defaults.obstacle_of(candidate.volume), "") if candidate.is_default else ""
 
 
@@ -185,7 +188,7 @@ def _awaited(
 def _sets_of(
     view: View, candidates: Sequence[_Candidate], request: ProjectBackupRequest
 ) -> list[list[_Candidate]]:
-    """Returns the volumes by the operations that back them up."""
+    """Divides the volumes into the sets that one operation each backs up."""
     joining, alone = {}, []
     for candidate in candidates:
         # A schedule that allows no pause cannot be part of a set.
@@ -200,7 +203,9 @@ def _sets_of(
 def _member(
     view: View, candidate: _Candidate, request: ProjectBackupRequest, measurements: Measurements
 ) -> sets.SetMember:
-    """Returns a volume as the member of a set, with the backup that stands for it if it has not changed."""
+    """Returns a volume as the member of a backup set. Before a deployment, the member has the volume's latest
+    comparable backup, which is reused if the volume has not changed.
+    """
     volume, latest = candidate.volume, None
     # A user's backup never expires, so no scheduled backup can stand for it.
     if request.is_for_deployment:
@@ -213,8 +218,11 @@ def _member(
 
 
 def _scheduled_pause_s(members: Sequence[sets.SetMember]) -> float:
-    """Returns the shortest pause that the members' schedules allow. Volumes with snapshots have no such limit, and
-    a short pause aligns several of them."""
+    """Returns the shortest of the pause limits in the members' schedules.
+
+    Volumes with snapshots have no such limit. If all members have snapshots, the result is a short pause, which
+    lets their snapshots show one moment.
+    """
     plain = [member for member in members if not has_snapshots(member.volume.settings)]
     limits_s = (sets.pause_limit_s(member.volume, is_default=member.is_default) for member in plain)
     return min(limits_s, default=defaults.SHORT_PAUSE_S)

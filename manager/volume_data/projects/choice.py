@@ -25,7 +25,9 @@ OF_OTHER_STACKS = "services of other stacks keep data in it too"
 
 
 class RestoreChoice(NamedTuple):
-    """``sources`` has the volumes of the plan's parts, each with its backup or its replaced data."""
+    """What a project's restore would do: the ``plan`` that the user sees, and in ``sources`` each volume with the
+    backup or the replaced data that it gets.
+    """
 
     plan: ProjectData
     sources: list[tuple[Volume, Backup | Volume]]
@@ -34,8 +36,12 @@ class RestoreChoice(NamedTuple):
 def choose(
     view: View, project: str, request: ProjectRestoreRequest, withheld_ids: Container[str] = ()
 ) -> RestoreChoice:
-    """Returns what each volume gets, except for those whose data the caller may not touch (``withheld_ids``).
-    Raises NotFound if a backup that was asked for cannot be used: the rest would not fit without it."""
+    """Chooses the backup or the replaced data that each volume of a project gets in a restore. Volumes whose data
+    the caller may not touch (``withheld_ids``) are left out.
+
+    Raises NotFound if a backup that was asked for cannot be used, as the other volumes' data would not fit
+    together without it.
+    """
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):
         return RestoreChoice(ProjectData(waits_for=running), [])
@@ -74,11 +80,15 @@ def choose(
 def plan_replacements(
     view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
 ) -> list[replacement.ReplacementPlan]:
-    """Returns how each volume gets its data. Raises the error of the first one that cannot, as the others would
-    not fit without it. The volumes of a group whose node is gone all get the same new node."""
+    """Returns a plan for replacing each volume's data by its source. The volumes of a group whose node is gone all
+    get the same new node.
+
+    Raises the error of the first volume that cannot get its data, as the data of the other volumes would not fit
+    together without it.
+    """
     plans = []
     reserved_for: dict[str, int] = {}
-    #: By node and mount point.
+    #: The space that the planned restores need, by node and mount point.
     reserved_bytes = Counter[tuple[str, str]]()
     for volume, source in sources:
         disk = volume.node_id, volume.mount_point
@@ -113,7 +123,9 @@ def _on_one_node(
 
 
 def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRequest) -> list[RecoveryCopy]:
-    """Backups of data that was replaced since count only for somebody who names them, or their time."""
+    """Returns the volume's backups from which the request may choose. Backups of data that was replaced since
+    count only if the request names them, or a time.
+    """
     if request.backups:
         backups = (each for each in backups if each.original_id in request.backups)
     elif request.at is not None:

@@ -16,13 +16,15 @@ from pyswarm.manager.volume_data.operations import steps
 
 
 def services_of(view: View, project: str) -> list[Service]:
-    """By name."""
+    """Returns the project's services, sorted by name."""
     found = (each for each in view.services.values() if each.spec.labels.get(STACK_LABEL) == project)
     return sorted(found, key=lambda service: service.spec.name)
 
 
 def volumes_of(view: View, project: str) -> list[Volume]:
-    """What its services keep data in, and its unused volumes. Without caches, replaced and unsent data."""
+    """Returns the volumes and paths in which the project's services keep data, and the project's unused volumes.
+    Caches, and data that a restore or a failover has set aside, are left out.
+    """
     # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
     deployed = {s.name for d in view.deployments.values() if d.spec.name == project for s in d.spec.services}
 
@@ -30,7 +32,7 @@ def volumes_of(view: View, project: str) -> list[Volume]:
         if users := _stacks_using(view, volume):
             return project in users
         if is_path(volume.spec.name):
-            # It has no labels, but remembers its services.
+            # A path has no stack label, but its claims remember the names of its services.
             names = (claim.service_name for claim in volume.claims)
             return any(name in deployed if deployed else name.startswith(f"{project}_") for name in names)
         is_set_aside = KEPT_INFIX in volume.spec.name or is_unsent(volume)
@@ -42,12 +44,14 @@ def volumes_of(view: View, project: str) -> list[Volume]:
 
 
 def is_shared(view: View, volume: Volume, project: str) -> bool:
-    """Whether services outside the project keep data in it too."""
+    """Returns whether services outside the project keep data in the volume."""
     return bool(_stacks_using(view, volume) - {project})
 
 
 def only_project(view: View, volumes: Iterable[Volume]) -> str:
-    """Returns the project of all services that keep data in the volumes. Empty if there is no such project."""
+    """Returns the one project to which all services belong that keep data in the volumes, or an empty text if
+    there is no such project.
+    """
     stacks = {stack for volume in volumes for stack in _stacks_using(view, volume)}
     return stacks.pop() if len(stacks) == 1 else ""
 
@@ -58,12 +62,14 @@ def _stacks_using(view: View, volume: Volume) -> set[str]:
 
 
 def shown(view: View, volume: Volume) -> str:
-    """Its name with its host, as commands take it."""
+    """Returns the volume's name with its host, in the form that commands take."""
     return on_host(hostname_of(view, volume), volume.spec.name)
 
 
 def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
-    """The volume with the backup that it has so far, if any."""
+    """Returns the volume's entry for a reply about a project's data, with its newest backup if it has any. A
+    ``reason`` says why the volume is left out.
+    """
     backup = next((copy.backup for copy in copies_of(view, volume) if copy.backup is not None), None)
     if backup is None:
         return Part(volume=shown(view, volume), reason=reason)
@@ -71,8 +77,11 @@ def with_newest_backup(view: View, volume: Volume, reason: str = "") -> Part:
 
 
 def running_backup(view: View, volumes: Iterable[Volume]) -> str:
-    """The title of a backup of one of them that has to end first; empty if there is none. One of the default
-    schedule gives way, but that of a deployment is what a rollback needs."""
+    """Returns the title of a running backup of one of these volumes that has to end first, or an empty text.
+
+    A preemptible backup, as of the default schedule, gives way and does not count. The backup before a deployment
+    does count, as a rollback needs it.
+    """
     ids = {volume.id for volume in volumes}
     backups = (op for op in steps.unfinished(view) if op.spec.kind == records.BACKUP)
     awaited = (op for op in backups if op.spec.is_for_deployment or not op.spec.is_preemptible)

@@ -1,9 +1,10 @@
-"""The operation that restores a project. Its parts replace one volume each, and it keeps them in step: all restore
-beside their data, the services stop, all swap, and the services start. A mount point is restored after the stop.
-Pure.
+"""The operation that restores all data of a project. Pure.
 
-A failure before the first swap starts the services on their data. A later one leaves them stopped, as some volumes
-may have been swapped and others not.
+Its *parts* are replacements of one volume each (``backups/replacement.py``), which it keeps in step: all restore
+beside their data, the services stop, all swap, and the services start. A mount point is restored after the stop.
+
+A failure before the first swap starts the services on their old data. A later failure leaves them stopped, as some
+volumes may have been swapped and others not.
 
 The operation also restores volumes together that belong to no single project. It then stops no services, but only
 keeps the volumes' tasks from running during the swap.
@@ -39,6 +40,8 @@ _SWAPPING, _STARTING = "swapping", "starting the services"
 
 
 class _State(msgspec.Struct, frozen=True, kw_only=True):
+    """The state that a project's restore stores between its steps."""
+
     part_ids: tuple[str, ...] = ()
     stays_stopped: bool
     #: The services that it has stopped and is to start again, in the order of their stop.
@@ -55,8 +58,11 @@ def begin(
     *,
     stays_stopped: bool,
 ) -> Operation:
-    """The result is the time in the names of the replaced data. If the plans bring such data back, that time is
-    ``replaced``."""
+    """Starts the restore of a project, with a replacement for each of the ``plans``.
+
+    The operation's result is the timestamp in the names of the replaced data. If the plans bring replaced data
+    back, ``replaced`` is that data's timestamp, and else empty.
+    """
     # This name locks the project as a volume's ID does the volume.
     spec = OperationSpec(kind=KIND, name=project, labels={STACK_LABEL: project}, volumes=(f"project {project}",))
     state = _State(stays_stopped=stays_stopped)
@@ -80,7 +86,9 @@ def _begin(
     replaced: str,
     failed: Sequence[Operation],
 ) -> Operation:
-    """Stores the operation and its parts. A volume that one of the ``failed`` operations has swapped gets none."""
+    """Stores the restore and a replacement operation for each plan. A volume is skipped if one of the ``failed``
+    earlier restores has already given it the planned data.
+    """
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for planned in plans:
         earlier = next((attempt for attempt in failed if _has_got(tx.view, planned, attempt, replaced)), None)
@@ -101,13 +109,15 @@ def _begin(
 
 
 def _ended(view: View, project: str) -> list[Operation]:
-    """The project's restores as far as operations are kept, the latest first."""
+    """Returns the project's ended restores that are still stored, the latest first."""
     own = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, project))
     return sorted((op for op in own if op.state.ended), key=lambda op: op.created_at, reverse=True)
 
 
 def _failed_swaps(view: View, project: str) -> list[Operation]:
-    """Those that have left the data half swapped, if no service has run on it since."""
+    """Returns the project's restores since the last completed one that failed while swapping, and so may have left
+    only some volumes swapped. A restore after which a service has run does not count.
+    """
     stops = [service.stopped for service in data.services_of(view, project) if _lasts(service)]
     failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended(view, project))
     return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
@@ -128,7 +138,9 @@ def _has_got(view: View, planned: replacement.ReplacementPlan, op: Operation, re
 
 
 def done_since(view: View, project: str, since: datetime, backup_ids: Collection[str]) -> str:
-    """The result of the project's last restore if that has begun ``since``, and has put these backups in place."""
+    """Returns the result of the project's last restore if it began at or after ``since``, has completed, and has
+    put only backups from ``backup_ids`` in place. Otherwise returns an empty text.
+    """
     for op in _ended(view, project)[:1]:
         swaps = (volume.replacement for volume in data.volumes_of(view, project))
         got = {each.backup_id for each in swaps if each is not None and each.at >= op.created_at}
@@ -138,12 +150,14 @@ def done_since(view: View, project: str, since: datetime, backup_ids: Collection
 
 
 def running_for(view: View, project: str) -> Operation | None:
-    """The project's restore, if one is in progress."""
+    """Returns the project's restore that is in progress, or None."""
     return steps.running_on(view, f"project {project}")
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
-    """Every step is a change of the store."""
+    """Returns the next step of a project's restore, or what it waits for. Each step only changes the store, as the
+    replacements of the volumes give nodes their jobs.
+    """
     state = steps.data_of(op, _State)
     if op.step == _STARTING:
         return _change(lambda tx: _start(tx, op, state))
@@ -167,7 +181,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
-    """Nothing: each part cleans up after itself."""
+    """Returns no orders, as the replacement of each volume cleans up after itself."""
     return ()
 
 
@@ -185,7 +199,9 @@ def _running_parts(view: View, state: _State) -> Iterator[Operation]:
 
 
 def _stop(view: View, op: Operation, state: _State) -> Run | Wait:
-    """As ``compose stop``: each service once those that depend on it have ended."""
+    """Returns the step that stops the next services, or waits for their tasks to end. As in ``compose stop``, a
+    service stops once the services that depend on it have ended. When all have stopped, the replacements continue.
+    """
     services = data.services_of(view, op.spec.name)
     for service in (each for each in services if each.stopped is not None):
         if _has_tasks(view, service):
@@ -207,7 +223,9 @@ def _stop(view: View, op: Operation, state: _State) -> Run | Wait:
 
 
 def _lasts(service: Service) -> bool:
-    """A job that runs once, such as a migration, must not run again on the restored data."""
+    """Returns whether a service is started again after the restore: any service but a job without a schedule. Such
+    a job, like a migration, must not run again on the restored data.
+    """
     return not service.spec.mode.is_job or service.schedule is not None
 
 
@@ -217,7 +235,11 @@ def _has_tasks(view: View, service: Service) -> bool:
 
 
 def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) -> Operation:
-    """The operation holds the tasks of all volumes too, so that not even ``compose start`` runs one meanwhile."""
+    """Advances all waiting replacements to their next step, and returns the restore at ``step``. If a replacement
+    is no longer running, none is advanced.
+
+    The restore holds the tasks of all volumes too, so that not even ``compose start`` runs a task meanwhile.
+    """
     parts = [replacement.continued(part) for part in _running_parts(tx.view, state)]
     if len(parts) < len(state.part_ids):
         return steps.advanced(op, op.step)
@@ -250,7 +272,9 @@ def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Oper
 
 
 def _start(tx: Transaction, op: Operation, state: _State) -> Operation:
-    """Dependencies first, or those that need them would not wait for them."""
+    """Starts as many of the stopped services as fit into the transaction, and ends the operation after the last
+    service. Dependencies start first, or the services that need them would not wait for them.
+    """
     left = list(state.stopped_ids)
     for _ in range(min(len(left), MAX_CHANGES - 1)):
         if (service := tx.view.services.get(left.pop())) is not None and service.stopped is not None:

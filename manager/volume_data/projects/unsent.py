@@ -26,7 +26,9 @@ from pyswarm.manager.volume_data.operations.restorability import PathReports, re
 
 
 class UnsentCopy(NamedTuple):
-    """What a node has left of ``volume``."""
+    """The data of ``volume`` that a failover has left behind on the former node, with the writes that were never
+    sent.
+    """
 
     #: The volume that has continued.
     volume: Volume
@@ -34,20 +36,21 @@ class UnsentCopy(NamedTuple):
     source: Volume
     #: Whether it is known to be from the volume's latest failover.
     is_latest: bool = False
-    #: Several volumes have the name, and nothing says that this is the one that has continued.
+    #: Several volumes have the name, and nothing shows that ``volume`` is the one that has continued.
     is_guess: bool = False
 
 
 class UnsentSet(NamedTuple):
-    """The unsent data on one node of the ``volumes`` that one task writes."""
+    """The ``volumes`` that one task writes, with the ``copies`` of them that failovers have left on one node."""
 
     volumes: list[Volume]
     copies: list[UnsentCopy]
 
 
 def unsent_sets(view: View, node_id: str, listed_names: Iterable[str], reports: PathReports) -> list[UnsentSet]:
-    """Returns a node's unsent data. ``listed_names`` are the volumes that the node lists, and ``reports`` has what
-    it says about the swarm's paths."""
+    """Returns the data that failovers have left on a node, divided by the tasks that write it. ``listed_names``
+    are the volumes that the node lists, and ``reports`` has what it says about the swarm's paths.
+    """
     copies = list(_renamed_copies(view, node_id, listed_names))
     for copy in paths_in_place(view, node_id):
         report = reports.get(copy.source.id)
@@ -64,8 +67,11 @@ def unsent_sets(view: View, node_id: str, listed_names: Iterable[str], reports: 
 
 
 def paths_in_place(view: View, node_id: str) -> Iterator[UnsentCopy]:
-    """Yields the unsent paths that a node has under their own names, unless its user has deleted them. They have
-    no record, because a record would let tasks start on them."""
+    """Yields the paths with unsent writes that the swarm remembers a node to have under their own names. The
+    node's user may have deleted them since.
+
+    They have no record, because a record would let tasks start on them.
+    """
     for volume in view.volumes.values():
         source_id = volume_id(node_id, volume.spec.name) if volume.outdated else ""
         for outdated in volume.outdated:
@@ -116,7 +122,9 @@ def spared_paths(view: View, copy: UnsentCopy) -> tuple[str, ...]:
 
 
 def why_not_returnable(view: View, unsent: UnsentSet) -> str:
-    """Returns why the data cannot return together, whichever copies are chosen, or an empty text."""
+    """Returns why a set of unsent data cannot be brought back together, whichever of its copies are chosen, or an
+    empty text.
+    """
     node_id = unsent.copies[0].source.node_id
     hostname = view.nodes.display_name(node_id)
     for copy in unsent.copies:
@@ -136,7 +144,9 @@ def why_not_returnable(view: View, unsent: UnsentSet) -> str:
 
 
 def latest_copies(unsent: UnsentSet) -> list[UnsentCopy]:
-    """Returns the copy of each volume that the latest failover has left. Empty unless all of them are known."""
+    """Returns for each volume of the set the copy that its latest failover has left. Empty unless that copy is
+    known for every volume.
+    """
     if is_whole(unsent, unsent.copies):
         return unsent.copies
     latest = [copy for copy in unsent.copies if copy.is_latest]

@@ -1,1 +1,1 @@
-"""Which host of a synchronous volume is its primary. Both its loop and users' operations decide by this."""
+"""Decides which host of a synchronous volume is its primary, for the leader's loop and for users' operations."""

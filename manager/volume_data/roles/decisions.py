@@ -1,7 +1,21 @@
 """Decides every change of the record of a synchronous standby. Pure.
 
+There are never two writers, and no acknowledged write is lost unless a user has accepted that. The rules:
+
+1. The record's counter rises with each granted request, new intent and new roles. A host's report counts only if
+   it names that counter, so reports may be of any age.
+2. A primary writes without its standby, and a host connects, only once the record says that the standby is not
+   current (``fence``). Only the primary's report makes the standby current again.
+3. A standby takes over only if it is current, has disconnected, and its disk has stayed intact. A user may force
+   the promotion of any whole copy while the primary is lost.
+4. A failover begins by itself if a primary has lost its disk, or if its node is down and no standby is still
+   connected to it.
+5. All volumes of a group change their primary together, or none does.
+6. A standby is given up only after the primary has disconnected with every write.
+7. A restored swarm grants nothing until the hosts have confirmed their roles.
+
 The caller reads the records and stores the results in one transaction. If a result names another primary, the
-volume changes its node in that transaction. Reports may be of any age. See docs/design/failover.md.
+volume changes its node in that transaction. See docs/design/failover.md.
 """
 
 from collections.abc import Sequence
@@ -26,12 +40,14 @@ from pyswarm.common.types.synchronous import (
 
 #: A restored swarm skips so many generations, as hosts that it has not heard may have saved later ones.
 RESTORE_GAP = 1000
-#: Its counter skips all values that the hosts' orders may have.
+#: A restored swarm raises the counter by this much, to skip all values that the hosts' orders may have.
 COUNTER_GAP = 2**32
 
 
 class GroupMember(NamedTuple):
-    """A volume of a group, and what the leader knows about it."""
+    """The facts from which the next record of one synchronous volume of a group is decided: its record, its hosts'
+    reports, and which standby it should have.
+    """
 
     state: Synchronous
     #: The last reports of the nodes that ``state.roles`` names.
@@ -42,12 +58,14 @@ class GroupMember(NamedTuple):
     is_standby_down: bool = False
     #: Whether the volume's settings ask for a synchronous standby.
     is_wanted: bool = True
-    #: The node that should have the standby. Empty keeps the present one.
+    #: The node that should have the standby. Empty keeps the present standby.
     wanted_standby_id: str = ""
 
 
 class Doubt(StrEnum):
-    """Why a volume has no primary that writes, and gets none without its other host or a user."""
+    """The reason why a synchronous volume has no primary that writes, and gets none without its other host or a
+    user.
+    """
 
     NONE = ""
     #: The swarm was restored, and a host has not confirmed the roles.
@@ -65,8 +83,11 @@ class Doubt(StrEnum):
 
 
 def adopted(former: Synchronous | None, node_id: str, resource: int) -> Synchronous:
-    """The record of a volume with data on that node that gets a synchronous standby. Unless ``former`` is off,
-    the data has come from elsewhere, as from a backup."""
+    """Returns the record in which the node is the primary of a volume that is to get a synchronous standby.
+
+    Unless ``former`` shows that the volume has given up its standby in an orderly way, the data may have come from
+    elsewhere, as from a backup. All other copies then count as diverged.
+    """
     state = former or Synchronous()
     roles = replace(state.roles, stage=Stage.ALONE, resource=resource, primary_id=node_id, standby_id="")
     has_gone_back = state.roles.stage is Stage.OFF and bool(state.roles.primary_id)
@@ -76,7 +97,12 @@ def adopted(former: Synchronous | None, node_id: str, resource: int) -> Synchron
 def fence(
     state: Synchronous | None, node_id: str, request: FenceRequest
 ) -> tuple[Synchronous | None, FenceVerdict]:
-    """The new record and the answer, which is sent only once that record is committed."""
+    """Decides on a host's request to write without its peer, or to connect to it, and returns the new record and
+    the verdict.
+
+    A granted request records the standby as not current. The caller sends the verdict only once that record is
+    committed.
+    """
     if state is None or state.is_restored:
         return state, FenceVerdict.RETRY
     roles = state.roles
@@ -90,9 +116,12 @@ def fence(
 
 
 def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> list[Synchronous]:
-    """The next records of all synchronous volumes of a group, in their order. Call it whenever a record, a report
-    or a node has changed. ``may_fail_over`` is false if the group has other volumes or cannot run on the standby's
-    node: then no failover begins by itself."""
+    """Returns the next records of all synchronous volumes of a group, in their order. Call it whenever a record, a
+    report or a node has changed.
+
+    ``may_fail_over`` is false if the group has other volumes or cannot run on the standby's node. Then no failover
+    begins by itself.
+    """
     states = [_confirmed(each) if each.state.is_restored else _observed(each) for each in members]
     if states != [each.state for each in members] or any(state.is_restored for state in states):
         return states
@@ -104,7 +133,9 @@ def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> li
 
 
 def doubt(member: GroupMember) -> Doubt:
-    """Why the volume waits, for users."""
+    """Returns why the volume waits without a primary that writes, or ``Doubt.NONE``. The result is for telling
+    users.
+    """
     state, primary, standby = member.state, _primary(member), _standby(member)
     if state.is_restored:
         return Doubt.RESTORED
@@ -124,13 +155,16 @@ def doubt(member: GroupMember) -> Doubt:
 
 
 def restored(state: Synchronous) -> Synchronous:
-    """The record after a restore of the swarm, or after anything else that may have lost committed changes."""
+    """Returns the record marked as unconfirmed, for after a restore of the swarm or anything else that may have
+    lost committed changes.
+    """
     return Synchronous(roles=state.roles, counter=state.counter + COUNTER_GAP, is_restored=True)
 
 
 def rediscovered(state: Synchronous | None, report: SyncReport) -> Synchronous | None:
-    """The record after any node's report. Roles that are later than the record's show that the swarm was restored
-    from a backup that does not have them."""
+    """Returns an unconfirmed record with the roles from a node's report if these are later than the record's, and
+    else the record as it is. Later roles show that the swarm was restored from a backup that does not have them.
+    """
     known = state or Synchronous()
     if report.copy.roles.generation <= known.roles.generation:
         return state
@@ -138,26 +172,34 @@ def rediscovered(state: Synchronous | None, report: SyncReport) -> Synchronous |
 
 
 def requested(state: Synchronous, intent: Intent) -> Synchronous:
-    """The record when a user asks for a move (``DEMOTE``) or a failover, or cancels one (``NONE``)."""
+    """Returns the record with a user's intent: a move (``DEMOTE``), a failover, or the cancellation of either
+    (``NONE``). An unconfirmed record of a restored swarm accepts only ``FORCE``.
+    """
     if state.is_restored:
         return _with_intent(_resumed(state), intent) if intent is Intent.FORCE else state
     return _with_intent(state, intent)
 
 
 def kept(state: Synchronous) -> Synchronous:
-    """The record when a user has accepted the primary's image as the volume, although it may lack writes."""
+    """Returns the record after a user has accepted the primary's image as the volume, although it may lack writes.
+    The standby's copy counts as diverged.
+    """
     state = _resumed(state) if state.is_restored else state
     return replaced(replace(state, roles=_diverged(state.roles)))
 
 
 def replaced(state: Synchronous) -> Synchronous:
-    """The record once a restore has given the primary another image, which has no metadata."""
+    """Returns the record after a restore has given the primary another image, which has no DRBD metadata. The
+    primary is alone, and the standby is sent all data again.
+    """
     state = _resumed(state) if state.is_restored else state
     return _with_standby(replace(state, roles=replace(state.roles, stage=Stage.ALONE)), state.roles.standby_id)
 
 
 def has_whole_copy(standby: DrbdCopy) -> bool:
-    """Whether the standby has the volume as it was at some time, so that a user may have it promoted."""
+    """Returns whether the standby has the whole volume as it was at some time, so that a user may have it
+    promoted.
+    """
     is_of_this_data = standby.metadata_generation >= standby.roles.full_sync_generation
     is_whole = standby.disk in (DrbdDisk.OUTDATED, DrbdDisk.CONSISTENT, DrbdDisk.UP_TO_DATE)
     return standby.role is Role.SECONDARY and is_whole and is_of_this_data
@@ -168,7 +210,9 @@ _BEHIND = (DrbdDisk.INCONSISTENT, DrbdDisk.OUTDATED)
 
 
 def _fresh(state: Synchronous, report: SyncReport | None) -> DrbdCopy | None:
-    """The copy, if it was read after the last request was granted."""
+    """Returns the copy that a host has reported, or None if the report is not for the record's present counter and
+    roles. An unconfirmed record accepts any roles.
+    """
     if report is None or report.counter != state.counter:
         return None
     return report.copy if state.is_restored or report.copy.roles == state.roles else None
@@ -183,6 +227,9 @@ def _standby(member: GroupMember) -> DrbdCopy | None:
 
 
 def _with_roles(state: Synchronous, roles: Roles, gap: int = 1) -> Synchronous:
+    """Returns the record with these roles in a new generation, without an intent, and with the standby not
+    current.
+    """
     roles = replace(roles, generation=state.roles.generation + gap)
     return replace(_outdated(state), roles=roles, intent=Intent.NONE, is_restored=False)
 
@@ -205,7 +252,7 @@ def _resumed(state: Synchronous) -> Synchronous:
 
 
 def _diverged(roles: Roles) -> Roles:
-    """With the primary's copy chosen over all others, from the next generation on."""
+    """Returns the roles with the primary's copy chosen over all other copies, from the next generation on."""
     return replace(roles, diverged_generation=roles.generation + 1, chosen_id=roles.primary_id)
 
 
@@ -214,18 +261,26 @@ def _sees_peer_disk(copy: DrbdCopy) -> bool:
 
 
 def _is_sole(primary: DrbdCopy) -> bool:
-    """Whether only this disk has every write. After a reboot, DRBD's metadata may say so wrongly."""
+    """Returns whether the primary's disk is the only disk with every write. The host must be in DRBD's primary
+    role, as after a reboot the metadata alone may say so wrongly.
+    """
     return primary.role is Role.PRIMARY and primary.disk is DrbdDisk.UP_TO_DATE and primary.peer_disk in _BEHIND
 
 
 def _is_intact(copy: DrbdCopy) -> bool:
-    """Whether the disk has stayed attached and up to date. One that was attached again is Consistent, or else has
-    an outdated peer."""
+    """Returns whether a host in DRBD's secondary role has a disk that has stayed attached and up to date. A disk
+    that was attached again is only Consistent, or else has an outdated peer.
+    """
     return copy.role is Role.SECONDARY and copy.disk is DrbdDisk.UP_TO_DATE and copy.peer_disk not in _BEHIND
 
 
 def _confirmed(member: GroupMember) -> Synchronous:
-    """Later roles take effect only after one of the two hosts has saved them."""
+    """Returns a restored swarm's record as confirmed once its hosts have reported no later roles, and else as it
+    is.
+
+    Later roles take effect only after one of the two hosts has saved them, so these hosts would know of them. The
+    primary's report is enough if no other disk can have later writes.
+    """
     state, primary, standby = member.state, _primary(member), _standby(member)
     if primary is None or any(c and c.roles.generation > state.roles.generation for c in (primary, standby)):
         return state
@@ -234,7 +289,9 @@ def _confirmed(member: GroupMember) -> Synchronous:
 
 
 def _observed(member: GroupMember) -> Synchronous:
-    """Only the primary knows whether the standby has its writes."""
+    """Returns the record with ``is_current`` updated from the primary's report. Only the primary knows whether the
+    standby has its writes.
+    """
     state, primary = member.state, _primary(member)
     if primary is None or state.roles.stage is not Stage.PAIRED:
         return state
@@ -260,7 +317,12 @@ def _is_primary_lost(member: GroupMember) -> bool:
 
 
 def _should_fail_over(members: Sequence[GroupMember]) -> bool:
-    """A node is also marked as down while its daemon restarts, but then its standbys stay connected."""
+    """Returns whether a group begins to fail over by itself: all its standbys are current, intact and on one node,
+    and a primary has lost its disk or all primaries are down.
+
+    A node is also marked as down while its daemon restarts. Its standbys then stay connected, which prevents the
+    failover.
+    """
     if len({each.state.roles.standby_id for each in members}) != 1:
         return False
     standbys = [_standby(each) for each in members]
@@ -275,7 +337,9 @@ def _should_fail_over(members: Sequence[GroupMember]) -> bool:
 
 
 def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
-    """All volumes change their primary, or none does."""
+    """Returns the next records of a group whose move or failover is under way. All its volumes change their
+    primary together, or none does.
+    """
     states = [each.state for each in members]
     if all(map(_can_take_over, members)) and len({state.roles.standby_id for state in states}) == 1:
         return [_switched(state) for state in states]
@@ -294,7 +358,9 @@ def _is_demoted(member: GroupMember) -> bool:
 
 
 def _can_take_over(member: GroupMember) -> bool:
-    """The standby must be StandAlone: it cannot connect again without raising the counter."""
+    """Returns whether the standby may become the primary now. It must be StandAlone in DRBD's terms, as it then
+    cannot connect again without raising the counter.
+    """
     state, standby = member.state, _standby(member)
     if standby is None or standby.connection is not DrbdConnection.STANDALONE:
         return False
@@ -304,6 +370,9 @@ def _can_take_over(member: GroupMember) -> bool:
 
 
 def _cannot_take_over(member: GroupMember) -> bool:
+    """Returns whether the standby's takeover has become impossible. It is not the opposite of ``_can_take_over``:
+    while both are false, the takeover waits.
+    """
     state, standby = member.state, _standby(member)
     if state.intent not in _HANDING_OVER or member.is_standby_down:
         return True
@@ -315,6 +384,7 @@ def _cannot_take_over(member: GroupMember) -> bool:
 
 
 def _switched(state: Synchronous) -> Synchronous:
+    """Returns the record in which the primary and the standby have exchanged their roles."""
     old = state.roles
     roles = replace(old, stage=Stage.ALONE, primary_id=old.standby_id, standby_id=old.primary_id)
     roles = replace(roles, full_sync_generation=0)
@@ -323,7 +393,7 @@ def _switched(state: Synchronous) -> Synchronous:
 
 
 def _maintained(member: GroupMember) -> Synchronous:
-    """Leads to the standby that the volume should have, or to none."""
+    """Returns the record one step closer to the standby that the volume should have, or to having none."""
     state, roles = member.state, member.state.roles
     wanted_id = state.move_target_id or member.wanted_standby_id
     is_other = wanted_id not in ("", roles.primary_id, roles.standby_id)
@@ -354,7 +424,11 @@ def _is_ready(standby: DrbdCopy) -> bool:
 
 
 def _separated(member: GroupMember, *, is_wanted: bool) -> Synchronous:
-    """The primary goes on alone only when it has every write, and cannot connect any more."""
+    """Returns the next record of a paired volume, whose primary separates from its standby if that ``is_wanted``
+    or the standby is lost.
+
+    The primary continues alone only when it has every write, and cannot connect any more.
+    """
     state, primary = member.state, _primary(member)
     if primary is None:
         return state
@@ -362,12 +436,13 @@ def _separated(member: GroupMember, *, is_wanted: bool) -> Synchronous:
     has_all = _is_sole(primary) or (state.is_current and _is_intact(primary))
     if is_separating and has_all and primary.connection is DrbdConnection.STANDALONE:
         return _with_roles(state, replace(state.roles, stage=Stage.ALONE))
-    # Otherwise it could not be promoted without the standby: after a reboot, or a move that has failed.
+    # A primary also separates from a lost standby. Otherwise it could not be promoted again after a reboot, or
+    # after a move that has failed.
     is_standby_lost = member.is_standby_down or _has_no_disk(_standby(member))
     is_left = has_all and is_standby_lost and primary.connection is not DrbdConnection.CONNECTED
     has_disk = primary.role is Role.PRIMARY and primary.disk is DrbdDisk.UP_TO_DATE
     can_separate = has_disk and (is_separating or not primary.is_suspended)
-    # Once begun, it goes on although the standby's report is now from an earlier counter.
+    # Once begun, the separation continues although the standby's report is now from an earlier counter.
     goes_on = is_separating and has_all
     return _with_intent(
         state, Intent.SEPARATE if is_left or goes_on or (is_wanted and can_separate) else Intent.NONE

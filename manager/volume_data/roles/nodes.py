@@ -1,4 +1,4 @@
-"""Whether a node can have a copy of a synchronous volume. Pure."""
+"""Decides whether a node can have a copy of a synchronous volume. Pure."""
 
 from collections.abc import Sequence
 
@@ -12,20 +12,24 @@ from pyswarm.common.volumes.settings import FILE_SYSTEM_PACKAGES
 
 
 def standby_id(volume: Volume) -> str:
-    """The node that the record names as the standby; empty without one."""
+    """Returns the ID of the node that has the volume's synchronous standby, or an empty text."""
     state = volume.replication.synchronous
     return state.roles.standby_id if state is not None else ""
 
 
 def why_incapable(node: Node) -> str:
-    """Why a node can be neither primary nor standby, and what to do; empty if it can."""
+    """Returns why a node can be neither primary nor standby of a synchronous volume, with the remedy, or an empty
+    text if it can.
+    """
     if read_by(node.description) < features.SYNCHRONOUS_STANDBYS:
         return "it runs an earlier release of pyswarm: upgrade it"
     return why_no_synchronous_volumes(node)
 
 
 def why_no_room(node: Node, new: Sequence[VolumeSettings], promised_bytes: int = 0) -> str:
-    """Why a node cannot get ``new`` copies now; empty if it can. Its free space includes ``promised_bytes``."""
+    """Returns why a node cannot get copies of volumes with the ``new`` settings now, or an empty text if it can.
+    ``promised_bytes`` of its free space are taken already.
+    """
     if node.status.state is not NodeState.READY:
         return "it is not ready"
     if node.spec.availability is not NodeAvailability.ACTIVE:

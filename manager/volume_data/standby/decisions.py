@@ -1,4 +1,19 @@
-"""Decides where a volume's standby goes, and what becomes of the copies that a node reports. Pure."""
+"""Decides where a volume's asynchronous standby goes, and what becomes of the copies that a node reports. Pure.
+
+A *round* sends a volume's changes to its standby. The *epoch* counts a volume's failovers, so of two copies the
+higher epoch is the newer. The rules:
+
+1. Volumes that one task writes share their rounds, so that their standbys show one moment.
+2. The standbys of a group are on one node, which meets the constraints of its services. They stay there while that
+   node reboots.
+3. A mountable copy of an earlier epoch on another node is set aside under another name. A copy of a later epoch is
+   reported, unless it is an unused leftover of a failed move or failover.
+4. A received copy is deleted only while the volume, and any standby that it should have, can be reached, or after
+   a user has removed the volume.
+5. A copy that may be the last, or may have writes that the volume lacks, is *released*: it becomes an ordinary
+   volume.
+6. The copies of a volume are left alone while an operation uses it.
+"""
 
 from collections import Counter
 from collections.abc import Container, Hashable, Iterable, Mapping
@@ -27,15 +42,18 @@ REPLACE_AFTER = timedelta(minutes=5)
 
 
 def is_late(volume: Volume, now: datetime) -> bool:
-    """Whether the volume's standby is older than it should be."""
+    """Returns whether the volume's standby is older than ``LATE_AFTER``."""
     copied_at = volume.replication.copied_at
     return copied_at is not None and now - copied_at > LATE_AFTER
 
 
 def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]:
-    """Divides volumes into the sets that share their rounds: those that one task writes. One that is missing stays
-    in its set, so that the others' standbys stay at the moment of its own. One that has no standby yet has no such
-    moment, and its first copy, which may take hours or fail, does not hold up those that have."""
+    """Divides volumes into the sets that share their replication rounds: the volumes that one task writes.
+
+    A missing volume stays in its set, so that the standbys of the other members stay at the same moment as its
+    own. Volumes without a standby yet are apart from the rest, as a first copy may take hours or fail. While any
+    ready node is too old for sets, each volume is alone.
+    """
 
     def keys_of(volume: Volume) -> Iterable[Hashable]:
         writers = writers_of(view, volume) if volume.has_data else ()
@@ -50,9 +68,12 @@ def copied_together(view: View, volumes: Iterable[Volume]) -> list[list[Volume]]
 def choose_target(
     view: View, volume: Volume, now: datetime, targets: Mapping[str, str], refused: Container[str]
 ) -> str:
-    """The node for the volume's next round; empty if there is none. The volumes of a group get the same one,
-    which meets its constraints and, if possible, has room for it. ``targets`` has the nodes that were chosen
-    before, by the volumes' uids."""
+    """Returns the ID of the node that gets the volume's next replication round, or an empty text if no node can.
+
+    The volumes of a group get the same node, which meets the group's constraints and, if possible, has room for
+    its tasks. ``targets`` has the nodes that were chosen before, by the volumes' uids, and ``refused`` the nodes
+    to leave out.
+    """
     group = group_of(view, volume)
     volumes = sorted(group.volumes, key=lambda each: each.id)
     fitness = [Fitness(service, {}) for service in group.services.values()]
@@ -84,15 +105,18 @@ def choose_target(
 
 
 def is_paused(view: View, volume: Volume, target_id: str) -> bool:
-    """Whether rounds wait: for the volume's first task, for an operation that uses the copy, for the end of a
-    synchronous standby, or for a choice between two epochs."""
+    """Returns whether the volume's replication rounds have to wait: for its first task, for an operation that uses
+    the copy, for the end of a synchronous standby, or for a user's choice between two epochs.
+    """
     in_use = running_on(view, volume_id(target_id, volume.spec.name)) is not None
     in_use = in_use or volume.replication.sync_status is not None
     return not volume.has_data or in_use or bool(volume.replication.newer_node_id)
 
 
 class ReplicaAction(StrEnum):
-    """What to do about a replica. The first five are jobs of its node."""
+    """What the leader does about a copy of a volume that a node has reported. The first five actions are jobs of
+    that node.
+    """
 
     #: Stop the tasks of an outdated volume, and keep it under another name.
     SET_ASIDE = "set-aside"
@@ -112,7 +136,9 @@ class ReplicaAction(StrEnum):
 
 
 class ReplicaStep(NamedTuple):
-    """An action and the node of the received copy that it concerns, if any."""
+    """An action on a node's copy of a volume. ``target_id`` is the node of the received copy that the action
+    concerns, if any.
+    """
 
     action: ReplicaAction
     target_id: str = ""
@@ -129,9 +155,14 @@ def steps_for(
     original: Replica | None = None,
     is_original_missing: bool = False,
 ) -> list[ReplicaStep]:
-    """What to do about a node's replica of ``volume``, whose rounds go to ``target_id``. ``was_removed``: a user
-    has removed the volume, so its copies are not wanted. ``original`` is what the volume's own node has, if it was
-    asked. ``is_original_missing``: it was asked and has no data, which the record may not say yet."""
+    """Returns what to do about a copy that a node has reported of ``volume``, which is None if the swarm does not
+    know it.
+
+    - ``target_id`` is the node that gets the volume's replication rounds.
+    - ``was_removed`` says that a user has removed the volume, so its copies are not wanted.
+    - ``original`` is what the volume's own node has, if that node was asked.
+    - ``is_original_missing`` says that the node was asked and has no data, which the record may not say yet.
+    """
     if volume is None:
         if replica.is_live:
             return [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids]
@@ -155,9 +186,9 @@ def steps_for(
         unused = [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids if each not in wanted]
         return [ReplicaStep(ReplicaAction.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
     if state.sync_status is not None:
-        return []  # DRBD's copies go by their own roles
+        return []  # DRBD's copies go by their own roles.
     if replica.epoch == state.epoch:
-        return []  # the volume's own host, which has joined again as another node
+        return []  # This is the volume's own host, which has joined again as another node.
     is_intact = original is not None and original.is_intact and original.epoch == state.epoch
     if is_intact and replica.is_unused and replica.epoch == state.epoch + 1:
         # Only the epoch is later. Any task has gone on writing to the original.
@@ -166,8 +197,10 @@ def steps_for(
 
 
 def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
-    """Whether a node's received copy may have writes that the volume lacks, so that it must be kept and must not
-    become the standby: a restore has replaced its data, or the volume has gone on from another copy."""
+    """Returns whether a node's received copy may have writes that the volume lacks, because a restore has replaced
+    the volume's data or the volume has continued from another copy. Such a copy must be kept, and must not become
+    the standby.
+    """
     is_earlier = not copy.is_live and copy.uid == volume.uid and copy.epoch < volume.replication.epoch
     if not (is_earlier and copy.copied_at_s):
         return False
@@ -175,10 +208,12 @@ def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:
 
 
 def _for_copy(view: View, node_id: str, copy: Replica, volume: Volume, *, is_wanted: bool) -> ReplicaAction | None:
-    """A copy is deleted only while the volume itself and any standby that it should have can be reached."""
+    """Returns what to do about a received copy of a known volume, or None to keep it as it is. A copy with data is
+    deleted only while the volume itself, and any standby that it should have, can be reached.
+    """
     state, is_lost = volume.replication, is_gone(view, volume.node_id)
     if node_id == volume.node_id and not copy.copied_at_s:
-        return ReplicaAction.DROP  # it was never filled, and the volume was recovered onto its node
+        return ReplicaAction.DROP  # It was never filled, and the volume was recovered onto its node.
     is_adoptable = (
         is_lost
         and volume.settings.has_asynchronous_standby

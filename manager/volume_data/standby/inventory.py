@@ -52,7 +52,9 @@ _MAX_REMOVED = 10_000
 
 
 class ReplicaInventory:
-    """Checks one node at a time."""
+    """Lists the copies of volumes that a node has, and deletes, renames, adopts or reports them as
+    ``decisions.steps_for`` says.
+    """
 
     def __init__(self, store: Store, orders: ReplicaOrders, rounds: Rounds, queries: QueryBroker) -> None:
         self._store = store
@@ -63,11 +65,15 @@ class ReplicaInventory:
         self._removed: dict[str, None] = {}
 
     def note_removed(self, uid: str) -> None:
-        """Lets the standby of a volume go, as a user has removed the volume."""
+        """Remembers that a user has removed the volume, so that its standby is deleted and not kept as a last
+        copy.
+        """
         remember(self._removed, uid, None, _MAX_REMOVED)
 
     async def check(self, node_id: str) -> None:
-        """Does what follows from the node's copies. Raises the first error, after all were tried."""
+        """Asks the node for its copies of volumes, and carries out what is decided for each. An error with one
+        copy is raised only after the other copies were tried.
+        """
         newer: set[str] = set()
         errors: list[PyswarmError] = []
         for replica in await self._replicas(node_id, _KEY):
@@ -117,7 +123,9 @@ class ReplicaInventory:
         await self._store.update(lambda tx: forget_copy(tx, volume.uid, copy), reason="outdated copy")
 
     async def _may_have_moved_out(self, volume: Volume, node_id: str) -> bool:
-        """Whether the node's copy may be Docker Compose's by now, which must find it under its name."""
+        """Returns whether Docker Compose may use the node's copy by now. Such a copy must not be renamed, as
+        Compose has to find it under its name.
+        """
         view = self._store.view
         if not can_move_out(view, volume):
             return False
@@ -136,7 +144,9 @@ class ReplicaInventory:
         return result_of(actions.LIST_REPLICAS, listed)
 
     async def _original(self, replica: Replica, node_id: str) -> Replica | None:
-        """What the volume's own node has, if that is another one and is up."""
+        """Returns the volume's own copy as its node reports it. Returns None if that node is ``node_id``, is gone,
+        or has no such copy.
+        """
         volume = volume_of(self._store.view, replica.uid)
         if volume is None or volume.node_id == node_id or is_gone(self._store.view, volume.node_id):
             return None
@@ -160,7 +170,7 @@ class ReplicaInventory:
                 await update_state(self._store, volume, lambda v: replace(v.replication, newer_node_id=node_id))
             return
         if volume is not None and step.action is ReplicaAction.SET_ASIDE:
-            # Once it is stored, it is treated like any other outdated copy, and no task starts on it.
+            # Once the copy is stored, it is treated like any other outdated copy, and no task starts on it.
             copy = OutdatedCopy(node_id=node_id, epoch=replica.epoch)
             can_store = self._store.can_store(features.OUTDATED_COPIES) and replica.name == volume.spec.name
             if can_store and can_set_aside(self._store.view, volume, copy):
@@ -178,7 +188,9 @@ class ReplicaInventory:
 
 
 def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
-    """Whether it has data that no standby replaces, as in a swarm restored from before the standby was set."""
+    """Returns whether the replica is a received copy with data, of a volume that should have no asynchronous
+    standby. That happens in a swarm that was restored from before the standby was set.
+    """
     return (
         volume is not None
         and not volume.settings.has_asynchronous_standby
@@ -188,5 +200,7 @@ def _is_unwanted_copy(replica: Replica, volume: Volume | None) -> bool:
 
 
 def _without_copy(state: Replication, node_id: str) -> Replication:
-    """A standby is used up by its promotion."""
+    """Returns the replication state without its standby if that is on the node. A standby is used up by its
+    promotion.
+    """
     return replace(state, standby_node_id="", copied_at=None) if state.standby_node_id == node_id else state

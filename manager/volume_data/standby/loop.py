@@ -30,7 +30,8 @@ from pyswarm.manager.volume_data.standby.rounds import Rounds
 
 log = get_logger("standby")
 
-#: How often ages are looked at, and a node with a later epoch is asked whether it still has it.
+#: How often the ages of standbys are checked, and a node with a later epoch is asked whether it still has that
+#: copy.
 CHECK_INTERVAL_S = 5.0
 RETRY_FIRST_S, RETRY_MAX_S = 2.0, 60.0
 #: The id, uid and epoch of each volume of a set. Its rounds start again when any of them changes.
@@ -38,7 +39,9 @@ _Key = tuple[tuple[str, str, int], ...]
 
 
 class StandbyLoop(StoreLoop):
-    """Runs one task for each set of volumes with standbys, and one for each node that has to be checked."""
+    """Keeps asynchronous standbys up to date, and checks the copies that nodes have. It runs one asyncio task for
+    each set of volumes with standbys, and one for each node that has to be checked.
+    """
 
     name = "standby"
 
@@ -54,7 +57,7 @@ class StandbyLoop(StoreLoop):
         self._checking: dict[str, asyncio.Task[None]] = {}
         #: The nodes that have to be checked.
         self._unchecked: set[str] = set()
-        #: Nodes of a swarm that has never had such a volume are not asked.
+        #: Whether this leader has seen a volume with a ``uid``, or an outdated copy. Until then no node is asked.
         self._has_seen_volumes = False
         self._due_s = 0.0
 
@@ -82,7 +85,8 @@ class StandbyLoop(StoreLoop):
             if any(new.id in (v.node_id, v.replication.standby_node_id) for v in copied):
                 self._check_all()
         elif isinstance(new, Operation) and new.state.ended:
-            # What was passed over while it ran, and what a move has left on its target.
+            # The check finds the copies that were skipped while the operation ran, and what a move has left on its
+            # target.
             volumes = filter(None, map(self.store.view.volumes.get, new.spec.volumes))
             if len(new.spec.volumes) > 1 or any(map(_is_replicated, volumes)):
                 self._check_all()
@@ -142,7 +146,11 @@ class StandbyLoop(StoreLoop):
         return replace(state, is_late=decisions.is_late(volume, timestamp(self.clock.now())))
 
     def _with_outdated_copies(self) -> set[str]:
-        """A node may become able to set them aside without changing its state: by an upgrade, or by its proof."""
+        """Returns the IDs of the nodes with an outdated copy that can be set aside or forgotten now.
+
+        A node may become able to do so without a change of its state: by an upgrade, or by its proof of being a
+        former host.
+        """
         view = self.store.view
         return {
             copy.node_id
@@ -178,7 +186,9 @@ def _is_replicated(volume: Volume) -> bool:
 
 
 def _placement(volume: Volume) -> tuple[object, ...]:
-    """What decides which copies are wanted."""
+    """Returns the fields of a volume that decide which copies of it are wanted, so that a change of them can be
+    detected.
+    """
     state = volume.replication
     return (
         volume.uid,

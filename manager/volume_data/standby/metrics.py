@@ -12,7 +12,9 @@ from pyswarm.manager.consensus.state import Store
 
 
 class StandbyMetrics(Collector):
-    """Every manager reports the ages and states, and the leader counts the rounds."""
+    """The Prometheus metrics of standbys. Every manager reports their ages and states, and the leader also counts
+    the replication rounds.
+    """
 
     def __init__(self, store: Store, clock: Clock, collectors: CollectorRegistry) -> None:
         self._store = store
@@ -26,7 +28,9 @@ class StandbyMetrics(Collector):
         collectors.register(self)
 
     def collect(self) -> Iterable[GaugeMetricFamily]:
-        """The age or state of each standby. Prometheus may ask on another thread, so this works on a copy."""
+        """Yields the gauges with the age or the state of each standby. Prometheus may call it on another thread,
+        so it works on a copy of the list of volumes.
+        """
         ages = GaugeMetricFamily(
             "pyswarm_standby_age_seconds",
             "Age of a volume's standby; infinite until its first copy is complete",

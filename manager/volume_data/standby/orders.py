@@ -1,4 +1,6 @@
-"""Gives the orders of standbys to nodes. Unlike those of operations, they are not stored."""
+"""Runs the jobs for asynchronous standbys on nodes, and stores the volumes' replication state. Unlike the jobs of
+operations, these jobs are not stored.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 
@@ -17,24 +19,24 @@ UNREACHABLE_S = 10.0
 
 
 class ReplicaOrders:
-    """Numbers orders so that they replace those of earlier leaders."""
+    """Runs jobs for standbys on nodes, with sequence numbers by which they replace the jobs of earlier leaders."""
 
     def __init__(self, jobs: JobRunner) -> None:
         self._jobs = jobs
 
     async def run(self, key: str, orders: Sequence[Order]) -> list[bytes]:
-        """The results of the jobs, which replace earlier ones with that key."""
+        """Runs the jobs, which replace earlier jobs with the same key, and returns their results."""
         sequence = self._jobs.next_sequence()
         try:
             return await self._jobs.run(key, sequence, orders, unreachable_s=UNREACHABLE_S)
         except FailedPrecondition as exc:
             if str(exc).endswith(HAS_LATER_ORDER):
-                self._jobs.skip_ahead(sequence)  # for the caller's next attempt
+                self._jobs.skip_ahead(sequence)  # The caller's next attempt then has a higher number.
             raise
 
 
 def volume_of(view: View, uid: str) -> Volume | None:
-    """The volume with that identity."""
+    """Returns the volume with that ``uid``, or None."""
     return next((volume for volume in view.volumes.values() if volume.uid == uid), None)
 
 
@@ -44,7 +46,9 @@ async def update_state(store: Store, volume: Volume, change: Callable[[Volume], 
 
 
 async def update_states(store: Store, volumes: Sequence[Volume], change: Callable[[Volume], Replication]) -> None:
-    """As ``update_state``, in one transaction."""
+    """Stores a change of the replication state of several volumes in one transaction. A volume that has changed
+    its node or epoch since is skipped.
+    """
 
     def changed(view: View) -> Iterator[Volume]:
         for volume in volumes:

@@ -26,7 +26,8 @@ from pyswarm.proto import jobs as actions
 
 log = get_logger("standby")
 
-#: From the start of one round to that of the next. A round that takes longer is followed by the next at once.
+#: The time from the start of one round to the start of the next. A round that takes longer is followed by the next
+#: at once.
 INTERVAL_S = 30.0
 RETRY_FIRST_S = 2.0
 #: For how long a node that cannot take a copy is left out.
@@ -35,7 +36,9 @@ _POLL_S = 1.0
 
 
 class Rounds:
-    """The rounds of all volumes."""
+    """Runs the replication rounds of asynchronous standbys, and remembers their target nodes. A round sends a
+    volume's changes to its standby.
+    """
 
     def __init__(self, store: Store, clock: Clock, orders: ReplicaOrders, metrics: StandbyMetrics) -> None:
         self._store = store
@@ -48,7 +51,9 @@ class Rounds:
         self._refused: dict[str, dict[str, tuple[float, str]]] = {}
 
     async def run(self, uids: dict[str, str]) -> None:
-        """Does the rounds of a set until cancelled. ``uids`` has its volumes by id."""
+        """Replicates a set of volumes to their standbys, round after round, until it is cancelled, a volume is
+        gone, or this manager no longer leads. ``uids`` has the ``uid`` of each volume by its ID.
+        """
         retry = Backoff(RETRY_FIRST_S, INTERVAL_S)
         try:
             while len(volumes := list(filter(None, map(self._store.view.volumes.get, uids)))) == len(uids):

@@ -1,4 +1,4 @@
-"""What users are told about a volume's standby. Pure."""
+"""Builds the status and the warnings that users see for a volume's standby. Pure."""
 
 from datetime import datetime
 
@@ -26,7 +26,7 @@ _TROUBLES = {
 
 
 def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[VolumeInfo]:
-    """The listed volumes with the status of their standbys."""
+    """Returns the listed volumes, each with the status of its standby."""
     names = {f"{each.hostname}/{each.name}" for each in volumes}
     groups = Groups(view.services.values(), view.volumes.values())
     return [

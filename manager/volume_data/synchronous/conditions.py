@@ -1,4 +1,4 @@
-"""Sums up a volume's record and its hosts' reports for users. Pure."""
+"""Sums up the record of a synchronous standby and its hosts' reports as a status for users. Pure."""
 
 from datetime import datetime, timedelta
 
@@ -20,7 +20,8 @@ from pyswarm.manager.volume_data.synchronous.hosts import StandbyHostChoice, fai
 from pyswarm.manager.volume_data.synchronous.records import free_resource, waits_for_tasks
 from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
-#: A node may be about to report the space that an asynchronous standby has freed.
+#: How long a new status stays pending before it says that there is no host. A node may be about to report the
+#: space that an asynchronous standby has freed.
 NO_HOST_AFTER = timedelta(seconds=30)
 NOT_CONNECTED_AFTER = timedelta(minutes=2)
 IN_USE_AFTER = timedelta(minutes=1)
@@ -32,7 +33,9 @@ _Found = tuple[Condition, str]
 def status_of(
     view: View, group: Group, reports: NodeReports, choice: StandbyHostChoice, now: datetime, now_s: float
 ) -> SyncStatus | None:
-    """The status to store for the group's first volume. ``now_s`` is by the clock of the reports."""
+    """Returns the status to store for the synchronous standby of the group's first volume, or None if the volume
+    is an ordinary one. ``now_s`` is by the clock of the reports.
+    """
     volume = group.volumes[0]
     member, known = reports.member(view, volume), volume.replication.sync_status
     if not (volume.settings.is_synchronous or volume.is_on_drbd or _is_going_back(volume, member)):
@@ -48,7 +51,7 @@ def status_of(
     if detail == TASKS_STOPPING:
         condition, detail = _while_in_use(view, volume, known, now)
     is_new = known.condition is Condition.PENDING and now - (known.since or now) < NO_HOST_AFTER
-    # Going back may end the error.
+    # Giving up the standby may end the primary's error.
     if is_new and (
         condition is Condition.NO_HOST or (condition is Condition.PRIMARY_ERROR and not member.is_wanted)
     ):
@@ -66,7 +69,11 @@ def status_of(
 
 
 def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _Found:
-    """The primary has to unmount the volume. Its tasks stop by themselves, but other containers do not."""
+    """Returns the condition of a volume that its primary has to unmount, but that is still in use.
+
+    It is pending while tasks stop, which they do by themselves. It becomes an error if another container keeps
+    using the volume.
+    """
     listing = quoted_command("docker ps", option("-f", f"volume={volume.spec.name}"))
     error = f"a container that is no task uses it: stop what {listing} lists there"
     is_late = known.detail == TASKS_STOPPING and now - (known.since or now) > IN_USE_AFTER
@@ -77,7 +84,9 @@ def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) 
 
 
 def _is_going_back(volume: Volume, member: GroupMember) -> bool:
-    """Whether the primary has yet to take DRBD away."""
+    """Returns whether the volume is giving up its standby, and its primary has yet to remove DRBD from below
+    it.
+    """
     if volume.replication.sync_status is None or member.state.roles.primary_id != volume.node_id:
         return False
     copy = member.primary.copy if member.primary is not None else None
@@ -96,6 +105,9 @@ def _primary_error(view: View, volume: Volume, reports: NodeReports, now_s: floa
 
 
 def _of_primary(view: View, group: Group, member: GroupMember, error: str) -> _Found | None:
+    """Returns the condition and its detail if they follow from the primary's state, or None if the standby's state
+    decides.
+    """
     volume, state = group.volumes[0], member.state
     if waits_for_tasks(volume, member.primary):
         return Condition.PENDING, TASKS_STOPPING
@@ -132,9 +144,12 @@ def _is_in_doubt(volume: Volume) -> bool:
 def _of_standby(
     volume: Volume, member: GroupMember, choice: StandbyHostChoice, error: str, primary_error: str
 ) -> _Found | None:
+    """Returns the condition and its detail if they follow from the standby's state, or None while the hosts have
+    yet to connect.
+    """
     state, primary = member.state, member.primary.copy if member.primary is not None else None
     if state.is_current:
-        return Condition.CURRENT, error or primary_error  # as when a host has no room to grow
+        return Condition.CURRENT, error or primary_error  # A host may have no room to grow.
     if not state.roles.standby_id:
         return None if choice.node_id else (Condition.NO_HOST, choice.reason)
     if (
@@ -149,9 +164,11 @@ def _of_standby(
 
 
 def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _Found:
-    """Both hosts are up, and the standby neither has the writes nor is getting them."""
+    """Returns the condition of a volume whose standby neither has all writes nor is getting them. It is pending at
+    first, and degraded after an error, a lost connection or a long wait.
+    """
     if member.primary is None and known.condition is Condition.RESYNCHRONIZING:
-        return known.condition, ""  # a new leader has not heard from it yet
+        return known.condition, ""  # A new leader has not heard from the primary yet.
     is_paired = member.state.roles.stage is Stage.PAIRED and member.state.intent is Intent.NONE
     is_lost = known.condition is Condition.DEGRADED or (is_paired and known.condition is Condition.CURRENT)
     is_late = known.condition is Condition.PENDING and now - (known.since or now) > NOT_CONNECTED_AFTER

@@ -1,4 +1,13 @@
-"""Which nodes can have a synchronous standby, and whether a group can fail over to its own. Pure."""
+"""Decides which node gets a synchronous standby, and whether a group can fail over to its standby. Pure.
+
+1. The synchronous volumes of a group have their standbys on one node.
+2. That node must be able to run DRBD and the group's services, must not be drained, and must have no other volume
+   of the same name. For a new standby it also needs room.
+3. A standby stays where it is, even while its node reboots. The next choice is the node of an asynchronous
+   standby.
+4. Otherwise a node with capacity for the group's tasks is preferred, then a node that the managers' quorum does
+   not need, and then the node with the fewest standbys.
+"""
 
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping, Sequence
@@ -21,14 +30,18 @@ _MAX_REASONS = _MAX_NAMES = 3
 
 
 class StandbyHostChoice(NamedTuple):
-    """The node for a group's standbys or, without one, why no node can have them."""
+    """The node that was chosen for a group's synchronous standbys or, if ``node_id`` is empty, the reason why no
+    node can have them.
+    """
 
     node_id: str = ""
     reason: str = ""
 
 
 def why_unfit(node: Node, services: Iterable[Service]) -> str:
-    """Why a node cannot keep a copy for these services, even if it has one already; empty if it can."""
+    """Returns why a node cannot keep a synchronous copy for these services, even if it has a copy already, or an
+    empty text if it can.
+    """
     if is_retiring(node):
         return "it is drained"
     for service in services:
@@ -38,7 +51,9 @@ def why_unfit(node: Node, services: Iterable[Service]) -> str:
 
 
 def listed(view: View, reasons: Mapping[str, str]) -> str:
-    """The reasons of some nodes, which are by node id, in one line. The most frequent one is the first."""
+    """Returns one line that lists nodes with their ``reasons``, which are by node ID. Nodes with the same reason
+    are named together, and the most frequent reason is first.
+    """
     names: dict[str, list[str]] = {}
     for name, reason in sorted((view.nodes.display_name(node_id), reason) for node_id, reason in reasons.items()):
         names.setdefault(reason, []).append(name)
@@ -50,7 +65,7 @@ def listed(view: View, reasons: Mapping[str, str]) -> str:
 
 
 def takes_quorum(view: View, node_id: str) -> bool:
-    """Whether the managers have no quorum without this node."""
+    """Returns whether the loss of this node would cost the managers their quorum."""
     managers = view.nodes.managers()
     return len(managers) < 3 and any(node.id == node_id for node in managers)
 
@@ -64,9 +79,12 @@ def choose_standby(
     failed: Container[str] = (),
     promised: Mapping[str, int] | None = None,
 ) -> StandbyHostChoice:
-    """The node for the standbys of ``volumes``, which are a group's synchronous ones on one node. It is the
-    present one while that will do. The copies on ``failed`` nodes do not work. ``promised`` has the bytes that
-    nodes have yet to reserve for other standbys."""
+    """Chooses the node for the standbys of ``volumes``, which are the synchronous volumes that a group has on one
+    node. The present standby's node is kept as long as it is suitable.
+
+    ``failed`` are the nodes whose copies do not work. ``promised`` has the bytes that nodes have yet to reserve
+    for other standbys.
+    """
     present, reasons = [standby_id(volume) for volume in volumes], {}
 
     def fits(node: Node) -> bool:
@@ -105,7 +123,9 @@ def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
 
 
 def failover_obstacle(view: View, group: Group) -> str:
-    """Why the group would not fail over by itself although its first volume's standby is current; else empty."""
+    """Returns why the group could not fail over by itself even if its first volume's standby is current, or an
+    empty text if it could.
+    """
     first = group.volumes[0]
     for volume in group.volumes:
         name = volume.spec.name

@@ -33,7 +33,8 @@ from pyswarm.proto.queries import ORDER_COPIES
 log = get_logger("standby")
 
 CHECK_INTERVAL_S = 3.0
-#: Orders are repeated, as an agent does not keep them when it restarts.
+#: How often orders are sent again, as an agent does not keep them when it restarts, and how soon after a retryable
+#: error.
 REPEAT_S, RETRY_S = 10.0, 0.5
 #: For how long a node whose copy has failed does not get that volume again.
 AVOID_S = 3600.0
@@ -41,7 +42,11 @@ _MAX_ERROR_CHARS = 300
 
 
 class SynchronousLoop(StoreLoop):
-    """Does nothing while the swarm has no such volume and no node reports a copy."""
+    """Manages the volumes with a synchronous standby: chooses their hosts, advances their records, answers fence
+    requests, and sends the hosts their orders.
+
+    It does nothing while the swarm has no such volume and no node reports a copy.
+    """
 
     name = "synchronous"
 
@@ -54,11 +59,12 @@ class SynchronousLoop(StoreLoop):
         self._is_running = self._is_in_use = False
         self._due_s = 0.0
         self._orders: dict[str, list[SyncOrder]] = {}
-        #: For each node with orders: has them sent now.
+        #: For each node with orders, the event that has them sent at once.
         self._resend: dict[str, asyncio.Event] = {}
         #: By uid and node id: until when the node is avoided.
         self._failed: dict[tuple[str, str], float] = {}
-        #: By uid: the generation for which its tasks were restarted. The report that asked for it may be old.
+        #: By uid, the generation for which the volume's tasks were restarted. An old report must not restart them
+        #: again.
         self._restarted: dict[str, int] = {}
 
     async def run(self) -> None:
@@ -74,7 +80,9 @@ class SynchronousLoop(StoreLoop):
     # --- what agents call ---
 
     def report(self, node_id: str, reports: Sequence[SyncReport]) -> None:
-        """Takes all copies of a node. Raises NotLeader."""
+        """Accepts a node's report of all its synchronous copies, and wakes the loop if anything has changed.
+        Raises NotLeader.
+        """
         self._require_running()
         cleaned = [
             replace(r, copy=replace(r.copy, error=one_line(r.copy.error, _MAX_ERROR_CHARS))) for r in reports
@@ -86,8 +94,9 @@ class SynchronousLoop(StoreLoop):
                 self._resend[node_id].set()
 
     async def fence(self, node_id: str, request: FenceRequest) -> FenceVerdict:
-        """Decides by one compare-and-swap whether a node may go on without its peer. Raises as
-        ``Store.update``."""
+        """Decides in one transaction whether a node may write without its peer, or connect to it, and returns the
+        verdict. Raises the errors of ``Store.update``.
+        """
         self._require_running()
         # A refusal changes nothing, so no commit would show that another manager leads by now.
         await self._raft.read_barrier()
@@ -102,7 +111,9 @@ class SynchronousLoop(StoreLoop):
         return await self.store.update(build, reason="fence")
 
     def _require_running(self) -> None:
-        """A restored swarm has marked its records by the time that the leader's loops run."""
+        """Raises NotLeader unless this loop runs. Only then has a restored swarm marked its records as
+        unconfirmed.
+        """
         if not self._is_running:
             raise not_leader(self._raft)
 
@@ -152,7 +163,7 @@ class SynchronousLoop(StoreLoop):
             choice = self._choose(group, volumes, promised)
             await self._advance(volumes, choice)
             chosen.append((volumes, choice))
-        # Users are told afterwards, which must not delay the failover of other groups.
+        # The orders go out before the statuses are stored, which must not delay the failover of any group.
         self._send(orders_by_node(self.store.view, self.reports))
         groups = Groups(list(self.store.view.services.values()), list(self.store.view.volumes.values()))
         for volumes, choice in chosen:
@@ -165,7 +176,9 @@ class SynchronousLoop(StoreLoop):
         self._restarted = {uid: generation for uid, generation in self._restarted.items() if uid in uids}
 
     async def _update(self, build: Callable[[Transaction], None]) -> bool:
-        """A change that cannot be stored must not hold up other volumes. Returns whether it was stored."""
+        """Stores a change, and returns whether it was stored. A refused change is only logged, as it must not hold
+        up other volumes. Errors of leadership and availability are raised.
+        """
         try:
             await self.store.update(build, reason="synchronous standby")
         except (NotLeader, OutcomeUnknown, Unavailable):
@@ -187,7 +200,7 @@ class SynchronousLoop(StoreLoop):
                 records.continue_as(tx, predecessor, report)
 
     def _promised(self) -> Counter[str]:
-        """The bytes of the standbys that each node has not made yet."""
+        """Returns, by node ID, the bytes of the standbys that the node was given but has not created yet."""
         promised = Counter[str]()
         for volume in self.store.view.volumes.values():
             if node_id := standby_id(volume):
@@ -279,13 +292,15 @@ def _has_removed(cluster: Cluster | None) -> bool:
 
 
 def _present(view: View, volume: Volume) -> Volume | None:
-    """The volume as it is now, unless it has moved or was removed."""
+    """Returns the volume's present record, or None if the volume has moved or was removed."""
     stored = view.volumes.get(volume.id)
     return stored if stored is not None and stored.uid == volume.uid else None
 
 
 def _groups(view: View) -> Iterator[tuple[Group, list[Volume]]]:
-    """Each group with those of its volumes on one node that concern this loop."""
+    """Yields each group that has volumes for this loop, with those volumes. A group whose volumes are on several
+    nodes is yielded once for each node.
+    """
     groups, seen = Groups(view.services.values(), view.volumes.values()), set[str]()
     for volume in sorted(filter(_is_concerned, view.volumes.values()), key=lambda each: each.id):
         if volume.id not in seen:

@@ -1,4 +1,4 @@
-"""Decides what each node is told about its copies. Pure."""
+"""Decides what each node is told about its synchronous copies of volumes. Pure."""
 
 from collections.abc import Iterator
 
@@ -15,7 +15,9 @@ from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 
 def orders_by_node(view: View, reports: NodeReports) -> dict[str, list[SyncOrder]]:
-    """All orders of the nodes that have any, or still go by one that has ended."""
+    """Returns the orders for synchronous copies, by node ID. A node that still follows an order which has ended
+    gets an entry even if it has no orders left.
+    """
     found: dict[str, dict[str, SyncOrder]] = {node_id: {} for node_id, report in reports.all() if report.counter}
     for node_id, order in _orders(view, reports):
         if node_id in view.nodes:
@@ -24,14 +26,16 @@ def orders_by_node(view: View, reports: NodeReports) -> dict[str, list[SyncOrder
 
 
 def is_deleted(removed: RemovedStandby, report: SyncReport | None) -> bool:
-    """Whether the node has carried out the removal."""
+    """Returns whether the node's report shows that it has deleted its copy of a removed volume."""
     if report is None or report.counter != _removal(removed).state.counter:
         return False
     return not (report.copy.has_image or report.copy.metadata_generation)
 
 
 def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]:
-    """Of two for the same copy, the first counts."""
+    """Yields all orders for synchronous copies, each with the ID of its node. Of two orders for the same copy, the
+    first counts.
+    """
     volumes = {volume.uid: volume for volume in view.volumes.values()}
     for removed in view.cluster.removed_standbys if view.cluster is not None else ():
         if (restored := volumes.get(removed.uid)) is None or restored.node_id != removed.node_id:
@@ -51,7 +55,9 @@ def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]
 def _for_copy(
     view: View, reports: NodeReports, volume: Volume | None, node_id: str, report: SyncReport
 ) -> SyncOrder | None:
-    """For a node that the record does not name."""
+    """Returns the order for a copy that a node has reported, or None if the copy needs none. It matters for copies
+    that no record names: those of unknown volumes, and those on former hosts.
+    """
     copy = report.copy
     if volume is None:
         if not copy.metadata_generation:
@@ -69,7 +75,8 @@ def _for_copy(
         return None
     if not is_gone(view, volume.node_id) and not volume.is_missing:
         return _order(view, volume, state, node_id)
-    # Either state would have the copy deleted. It may be the last one, as on a host that has joined again.
+    # A record that is off or current would have the copy deleted. But it may be the last copy, as on a host that
+    # has joined again.
     return (
         None if state.roles.stage is Stage.OFF else _order(view, volume, replace(state, is_current=False), node_id)
     )
@@ -102,7 +109,9 @@ def _removal(removed: RemovedStandby) -> SyncOrder:
 
 
 def _forget(report: SyncReport) -> SyncOrder | None:
-    """Ends the roles that are left of a removed volume, which the host would report for ever."""
+    """Returns the order that ends the roles which a host has kept of a removed volume, and would report for ever.
+    Returns None if the host still has an image or a DRBD resource, or the roles have ended.
+    """
     copy = report.copy
     if copy.has_image or copy.role is not Role.DOWN or copy.roles.stage is Stage.OFF:
         return None
@@ -114,8 +123,9 @@ def _ending(report: SyncReport, roles: Roles) -> SyncOrder:
 
 
 def _set_aside(node_id: str, report: SyncReport) -> SyncOrder | None:
-    """Keeps a standby of an unknown volume under another name, as tasks must not start on what may lack writes.
-    Half a copy is deleted. None for a primary."""
+    """Returns the order that keeps the standby of an unknown volume under another name, as tasks must not start on
+    a copy that may lack writes. An incomplete copy is deleted instead. Returns None for a primary.
+    """
     copy, roles = report.copy, report.copy.roles
     has_begun = roles.stage is Stage.OFF and not roles.primary_id and roles.generation > 0
     if not has_begun:
@@ -130,8 +140,11 @@ def _set_aside(node_id: str, report: SyncReport) -> SyncOrder | None:
 
 
 def _release(node_id: str, report: SyncReport) -> SyncOrder:
-    """Makes a copy an ordinary volume of its name, as it may be the last one. Its resource is ended first: a
-    former primary's writes may be frozen, and it could not unmount."""
+    """Returns the order that makes a copy an ordinary volume of its name, as it may be the last copy.
+
+    Its DRBD resource is ended first, in an order of its own: a former primary's writes may be frozen, so that it
+    could not unmount.
+    """
     saved = report.copy.roles
     roles = Roles(generation=saved.generation, resource=saved.resource, primary_id=node_id)
     if roles != saved and report.copy.role is not Role.DOWN:

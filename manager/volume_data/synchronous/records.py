@@ -1,4 +1,6 @@
-"""Stores what ``decisions`` makes of the records, with what follows for volumes, tasks and operations. Pure."""
+"""Stores the records of synchronous standbys that ``roles.decisions`` makes, with what follows from them for
+volumes, tasks and operations. Pure.
+"""
 
 from collections.abc import Sequence
 from datetime import timedelta
@@ -31,14 +33,17 @@ from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle
 from pyswarm.manager.volume_data.synchronous.reports import NodeReports
 
 _RESTART_REASON = "change of its volume's standby"
-#: In this time a node that connects has reported its copies. One that has none says nothing.
+#: The time within which a node that connects has reported its copies. A node without copies reports nothing.
 _REPORTED_AFTER = timedelta(seconds=15)
-#: A node can report any number. One near the limit would leave the volume no further generations.
+#: The limit for generations that are taken from reports. A node can report any number, and a number near the
+#: maximum would leave the volume no further generations.
 _MAX_BELIEVED_GENERATION = 2**59
 
 
 def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
-    """Stores a volume's next record. If that has a new primary, the volume goes to that node."""
+    """Stores the next record of a volume's synchronous standby. If the record names a new primary, the volume is
+    handed over to that node.
+    """
     before = volume.replication.synchronous
     if state == before:
         return
@@ -50,20 +55,25 @@ def put(tx: Transaction, volume: Volume, state: Synchronous) -> None:
         return
     moved = hand_over(tx, volume, primary_id, replace(replication, epoch=replication.epoch + 1))
     if primary_id not in tx.view.nodes:
-        # It has joined after the backup from which the swarm was restored.
+        # The primary's node has joined after the backup from which the swarm was restored.
         tx.update(replace(moved, removed_node=RemovedNode(hostname=primary_id)))
 
 
 def mark_restored(tx: Transaction) -> None:
-    """Has the hosts confirm each record, after a rescue of the swarm that may have lost committed changes."""
+    """Marks the records of all synchronous volumes as unconfirmed, so that their hosts have to confirm them. Call
+    it after a rescue of the swarm that may have lost committed changes.
+    """
     for volume in list(tx.view.volumes.values()):
         if (state := volume.replication.synchronous) is not None and volume.is_on_drbd:
             put(tx, volume, decisions.restored(state))
 
 
 def predecessor_of(view: View, report: SyncReport, reports: NodeReports) -> Volume | None:
-    """The synchronous volume that a restored swarm has on record, although it was removed and the reported one
-    has taken its place. Once the roles are confirmed, its own host must have said that it is gone."""
+    """Returns the synchronous volume that a restored swarm still has on record, although it was removed and the
+    reported volume has taken its place, or None.
+
+    Once that volume's roles are confirmed, it counts only if its own host has reported that it is gone.
+    """
     copy, volume = report.copy, outdated_record(view, report.uid, report.name)
     if volume is None or not volume.is_on_drbd or not copy.metadata_generation or not copy.roles.primary_id:
         return None
@@ -73,18 +83,22 @@ def predecessor_of(view: View, report: SyncReport, reports: NodeReports) -> Volu
 
 
 def continue_as(tx: Transaction, predecessor: Volume, report: SyncReport) -> None:
-    """Gives a record the identity and the roles of its successor, which the hosts then have to confirm."""
+    """Gives a removed volume's record the identity and the roles of its reported successor. The hosts then have to
+    confirm these roles.
+    """
     volume = replace(predecessor, uid=report.uid, replication=Replication(), replacement=None)
     put(tx, volume, decisions.restored(Synchronous(roles=report.copy.roles)))
 
 
 def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport) -> None:
-    """Takes up what a restored swarm does not know: the roles that a node has saved, and the volume's size."""
+    """Updates a volume from a node's report with what a restored swarm has forgotten: later roles that the node
+    has saved, or else a larger size.
+    """
     state, saved = volume.replication.synchronous, report.copy.roles
     known = state or Synchronous()
     # Any other node, also the standby, could make up roles in order to get the volume's tasks or end its data.
     is_trusted = (known.is_restored or node_id == volume.node_id) and not _displaces(tx.view, volume, saved)
-    # An ordinary volume may have moved since its hosts saved that.
+    # An ordinary volume may have moved since its hosts saved these roles.
     is_ordinary = saved.stage is Stage.OFF and not volume.is_on_drbd
     found = decisions.rediscovered(state, report)
     if is_trusted and saved.primary_id and not is_ordinary and found is not None and found != state:
@@ -98,15 +112,19 @@ def rediscover(tx: Transaction, volume: Volume, node_id: str, report: SyncReport
 
 
 def _displaces(view: View, volume: Volume, roles: Roles) -> bool:
-    """Whether the primary in these roles has another volume of that name, whose record no restore has outdated."""
+    """Returns whether these roles would put the volume in the place of another volume of its name on their
+    primary. A record from before a restore of the swarm does not count, as it may be outdated.
+    """
     other = view.volumes.get(volume_id(roles.primary_id, volume.spec.name))
     restored_at = view.cluster.restored_at if view.cluster is not None else None
     return other is not None and other.id != volume.id and (restored_at is None or other.created_at >= restored_at)
 
 
 def adopt(tx: Transaction, volume: Volume, reports: NodeReports, term: int) -> None:
-    """Makes the volume's node its primary: because it is to get a standby, or because a user or a host's proof has
-    put the volume there. ``term`` is that of the leader."""
+    """Makes the volume's node the primary in its synchronous record, if that is due: because the volume is to get
+    a standby, or because a user or a host's proof has put the volume on that node. ``term`` is the leader's Raft
+    term.
+    """
     former = volume.replication.synchronous
     if former is not None and (former.is_restored or volume.is_on_drbd):
         if former.is_restored or former.roles.primary_id == volume.node_id:
@@ -129,7 +147,9 @@ def _must_wait(view: View, volume: Volume) -> bool:
 
 
 def _may_have_roles(tx: Transaction, volume: Volume) -> bool:
-    """Whether a restored swarm may yet hear that the volume has failed over. A new record would outrank that."""
+    """Returns whether a restored swarm may still get a report that the volume has failed over. A new record has to
+    wait for that, as it would outrank the reported roles.
+    """
     restored_at = tx.view.cluster.restored_at if tx.view.cluster is not None else None
     if restored_at is None or volume.created_at >= restored_at:
         return False
@@ -154,7 +174,9 @@ def _latest_generation(tx: Transaction, volume: Volume, reports: NodeReports, te
 
 
 def free_resource(view: View, reports: NodeReports) -> int | None:
-    """A number that no host is known to use. A volume keeps its own, as a former standby may still have it."""
+    """Returns the lowest DRBD resource number that no record or host is known to use, or None if all are taken. A
+    volume keeps its number for good, as a former standby may still use it.
+    """
     states = [volume.replication.synchronous for volume in view.volumes.values()]
     states += [each.state for each in (view.cluster.removed_standbys if view.cluster is not None else ())]
     used = {state.roles.resource for state in states if state is not None}
@@ -163,7 +185,9 @@ def free_resource(view: View, reports: NodeReports) -> int | None:
 
 
 def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wanted_standby_id: str) -> None:
-    """Takes the synchronous volumes that a group has on one node to their next records."""
+    """Decides and stores the next records of the synchronous volumes that a group has on one node. A failover that
+    begins by itself interrupts their operations.
+    """
     members = [reports.member(tx.view, volume, wanted_standby_id) for volume in volumes]
     states = decisions.advance(members, may_fail_over=False)
     # Whether the group could run on the standby's node is costly to find out, and rarely matters.
@@ -178,7 +202,7 @@ def advance(tx: Transaction, volumes: Sequence[Volume], reports: NodeReports, wa
 
 
 def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: str) -> None:
-    """Queues a notification if the standby takes over, and no user has asked for that."""
+    """Queues a notification if the standby is taking over and no user has asked for that."""
     first, cluster = volumes[0], tx.view.cluster
     before = first.replication.synchronous or Synchronous()
     is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
@@ -198,7 +222,9 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
 
 
 def _may_fail_over(view: View, volume: Volume) -> bool:
-    """A volume without tasks that vanishes from a working host is most likely being removed."""
+    """Returns whether the volume's group may fail over by itself: nothing stands in the way, and it has tasks or
+    its node is gone. A volume without tasks that vanishes from a working host is most likely being removed.
+    """
     group = group_of(view, volume)
     has_tasks = any(task.is_wanted for slot in group.slots for task in view.tasks.by_slot(*slot))
     return (has_tasks or is_gone(view, volume.node_id)) and not failover_obstacle(view, group)
@@ -212,7 +238,9 @@ def _interrupt_operations(tx: Transaction, volume: Volume) -> None:
 
 
 def waits_for_tasks(volume: Volume, report: SyncReport | None) -> bool:
-    """Whether the primary has to unmount the volume, in order to put DRBD below it or to take that away."""
+    """Returns whether the volume is still in use although its primary has to unmount it, in order to put DRBD
+    below it or to take DRBD away.
+    """
     state = volume.replication.synchronous
     if state is None or report is None or report.copy.roles != state.roles or state.intent is not Intent.NONE:
         return False
@@ -221,7 +249,9 @@ def waits_for_tasks(volume: Volume, report: SyncReport | None) -> bool:
 
 
 def tasks_to_restart(view: View, volume: Volume, *, running: bool) -> list[Task]:
-    """The volume's tasks that are ``running``, if asked for, and those that would wait for DRBD in vain."""
+    """Returns the volume's tasks that have to be replaced: its running tasks if ``running`` is true, and the tasks
+    that wait for DRBD although the volume no longer uses it.
+    """
     is_ordinary = not (volume.settings.is_synchronous or volume.is_on_drbd)
 
     def is_due(task: Task) -> bool:
@@ -235,6 +265,6 @@ def tasks_to_restart(view: View, volume: Volume, *, running: bool) -> list[Task]
 
 
 def restart(tx: Transaction, tasks: Sequence[Task]) -> None:
-    """Replaces the tasks. The next ones wait on the node until it has mounted the volume again."""
+    """Replaces the tasks. The new tasks wait on the node until it has mounted the volume again."""
     for task in tasks:
         replace_tasks(tx, task.service_id, task.slot, task.node_id, _RESTART_REASON)

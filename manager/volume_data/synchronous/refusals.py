@@ -47,7 +47,9 @@ def check_service(view: View, service: Service, present: Service | None, now: da
 
 
 def check_new(view: View, name: str, settings: VolumeSettings, service: Service | None = None) -> None:
-    """Raises unless two nodes can have a new volume with these settings."""
+    """Raises if the settings of a new volume ask for a synchronous standby, and the swarm cannot give it one, as
+    when no two nodes can have the volume.
+    """
     if not settings.is_synchronous:
         return
     _check_swarm(view)

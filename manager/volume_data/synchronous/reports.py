@@ -1,4 +1,4 @@
-"""What nodes have last said about their copies. It is in the leader's memory only. Pure."""
+"""Keeps what nodes have last reported about their synchronous copies, in the leader's memory only. Pure."""
 
 from collections.abc import Iterable, Iterator
 
@@ -8,27 +8,30 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.volume_data.roles.decisions import GroupMember
 
-#: A step that fails may work a moment later, as while a host waits for its replication address.
+#: How long an error must last before it counts. A step that fails may work a moment later, as while a host waits
+#: for its replication address.
 ERROR_GRACE_S = 30.0
 
 
 class NodeReports:
-    """The last report of each node."""
+    """The latest report of each node about its synchronous copies of volumes, and since when each copy has had
+    errors.
+    """
 
     def __init__(self) -> None:
         self._by_node: dict[str, dict[str, SyncReport]] = {}
-        #: By node id and uid: when the copy's present errors began, and the last one.
+        #: By node ID and uid: when the copy's present errors began, and the latest error.
         self._errors: dict[str, dict[str, tuple[float, str]]] = {}
 
     def __bool__(self) -> bool:
         return bool(self._by_node)
 
     def clear(self) -> None:
-        """Forgets everything."""
+        """Forgets all reports and errors."""
         self._by_node, self._errors = {}, {}
 
     def put(self, node_id: str, reports: Iterable[SyncReport], now_s: float) -> bool:
-        """Takes all copies of a node. Returns whether anything has changed."""
+        """Replaces all reports of a node. Returns whether they have changed."""
         before, new = self._by_node.pop(node_id, {}), {report.uid: report for report in reports}
         known = self._errors.pop(node_id, {})
         if new:
@@ -38,20 +41,22 @@ class NodeReports:
         return new != before
 
     def get(self, node_id: str, uid: str) -> SyncReport | None:
-        """None if the node has said nothing about that volume."""
+        """Returns the node's latest report about the volume with that ``uid``, or None if there is none."""
         return self._by_node.get(node_id, {}).get(uid)
 
     def all(self) -> Iterator[tuple[str, SyncReport]]:
-        """Each report with the id of its node."""
+        """Yields each report with the ID of its node."""
         return ((node_id, report) for node_id, reports in self._by_node.items() for report in reports.values())
 
     def lasting_error(self, node_id: str, uid: str, now_s: float, for_s: float = ERROR_GRACE_S) -> str:
-        """The copy's error if it has had one for that long; else empty."""
+        """Returns the latest error of the node's copy if it has had errors for ``for_s`` without a break, and else
+        an empty text.
+        """
         since_s, text = self._errors.get(node_id, {}).get(uid, (now_s, ""))
         return text if now_s - since_s >= for_s else ""
 
     def lost_primaries(self, view: View) -> set[str]:
-        """The nodes to which a current standby has lost its connection."""
+        """Returns the IDs of the primaries' nodes to which a current standby has lost its connection."""
         states = ((volume.uid, volume.replication.synchronous) for volume in view.volumes.values())
         return {
             state.roles.primary_id
@@ -63,7 +68,7 @@ class NodeReports:
         }
 
     def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> GroupMember:
-        """The volume as ``decisions`` needs it."""
+        """Returns the volume's record with its hosts' reports and states, as the input for ``roles.decisions``."""
         state = volume.replication.synchronous or Synchronous()
         roles = state.roles
         return GroupMember(

@@ -16,25 +16,28 @@ from pyswarm.proto.v1 import synchronous_pb2 as pb
 from pyswarm.proto.v1 import synchronous_pb2_grpc
 
 T = TypeVar("T")
-#: Hosts also report the volumes that they once had.
+#: The type of a node's reports. Its limit is generous, as hosts also report the volumes that they once had.
 _Reports: Any = Annotated[list[SyncReport], msgspec.Meta(max_length=4 * len(REPLICATION_PORTS))]
-#: Far below the largest ``Count``, above which a stored record could not be read again.
+#: The limit for a reported generation. It is far below the largest ``Count``, above which a stored record could
+#: not be read again.
 _MAX_GENERATION = 2**60
 _ID = re.compile("[A-Za-z0-9]{0,64}")
 
 
 class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
-    """Every manager serves this; one that does not lead answers with the leader's address."""
+    """Serves the gRPC calls with which agents report their synchronous copies and ask to fence a peer. Every
+    manager serves them, but a manager that does not lead answers with the leader's address.
+    """
 
     def __init__(self, loop: SynchronousLoop) -> None:
         self._loop = loop
 
     def add_to(self, server: Any) -> None:
-        """Serves the calls on that server."""
+        """Registers this service with a gRPC server."""
         synchronous_pb2_grpc.add_SynchronousVolumesServicer_to_server(self, server)
 
     async def Report(self, request: pb.ReportRequest, context: Any) -> Any:
-        """Notes what the node's DRBD shows."""
+        """Passes a node's report of its DRBD copies to the leader's loop."""
         async with errors_to_caller(context):
             reports: list[SyncReport] = _decoded(request.reports, _Reports)
             for report in reports:
@@ -43,7 +46,7 @@ class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
             return pb.ReportReply()
 
     async def Fence(self, request: pb.FenceCall, context: Any) -> Any:
-        """Answers whether the node may go on without its peer."""
+        """Answers whether the calling node may write without its peer, or connect to it."""
         async with errors_to_caller(context):
             verdict = await self._loop.fence(
                 peer_identity(context).node_id, _decoded(request.request, FenceRequest)
@@ -52,7 +55,9 @@ class SynchronousServicer(synchronous_pb2_grpc.SynchronousVolumesServicer):
 
 
 def _check(report: SyncReport) -> None:
-    """A restored swarm stores what a report says, and counts on from it."""
+    """Raises InvalidArgument if a report has a number or an ID that is out of range. A restored swarm stores what
+    a report says, and counts on from its generation.
+    """
     roles = report.copy.roles
     if roles.resource >= len(REPLICATION_PORTS):
         raise InvalidArgument(f"the number of a resource must be below {len(REPLICATION_PORTS)}")

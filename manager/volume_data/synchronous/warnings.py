@@ -1,4 +1,6 @@
-"""Warns where a change leaves a synchronous standby without its use, or is not applied to it. Pure."""
+"""Warns users if a change keeps a synchronous standby from failing over, or is not applied to that standby.
+Pure.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -15,7 +17,7 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 
 def warnings_for(view: View, volume: Volume) -> Iterator[str]:
-    """What a user should know who gives the volume a synchronous standby."""
+    """Yields the warnings for a user who gives the volume a synchronous standby."""
     name, group = volume.spec.name, group_of(view, volume)
     yield from _too_few_managers(view, name)
     # ``compose up`` has just been warned about the service, and may be about to update the other volumes.
@@ -27,7 +29,9 @@ def warnings_for(view: View, volume: Volume) -> Iterator[str]:
 
 
 def service_warnings(view: View, service: Service, former: Service | None) -> Iterator[str]:
-    """For a service that was just created, or updated from ``former``."""
+    """Yields the warnings about the synchronous standbys of a service that was just created, or updated from
+    ``former``: why its volumes cannot fail over, and which mounts are not applied.
+    """
     if not service.spec.task_template.container_spec.mounts or (former and _layout(former) == _layout(service)):
         return
     yield from kept_standbys(view, service)
@@ -49,7 +53,9 @@ def service_warnings(view: View, service: Service, former: Service | None) -> It
 
 
 def kept_standbys(view: View, service: Service) -> Iterator[str]:
-    """For each mount that asks a volume with a synchronous standby for another kind, or for none."""
+    """Yields a warning for each mount that asks for another kind of standby, or for none, although its volume
+    keeps a synchronous standby.
+    """
     for spec, volume in _mounted(view, service):
         standby = spec.options.get("standby")
         if volume is not None and volume.settings.is_synchronous and standby and not is_sync(standby):
@@ -60,14 +66,18 @@ def kept_standbys(view: View, service: Service) -> Iterator[str]:
 
 
 def _layout(service: Service) -> tuple[object, ...]:
-    """All of a service that a failover depends on."""
+    """Returns the parts of a service's spec that decide whether it can fail over, so that a change of them can be
+    detected.
+    """
     template = service.spec.task_template
     constraints = template.placement.constraints if template.placement is not None else ()
     return template.container_spec.mounts, constraints, follows(service.spec.pyswarm)
 
 
 def _mounted(view: View, service: Service) -> Iterator[tuple[VolumeSpec, Volume | None]]:
-    """The named volumes of the service's first slot, each with its record if it exists."""
+    """Yields the named volumes of the service's first slot, each with its record, or None if no such volume has
+    data and claims.
+    """
     for spec in named_volumes(with_image_volumes(view.volumes.values(), next_task(service, 1))):
         claimed = [volume for volume in volumes_named(view, spec.name) if volume.has_data and volume.claims]
         own = [volume for volume in claimed if any(c.service_name == service.spec.name for c in volume.claims)]
