@@ -1,1 +1,1 @@
-"""What services' labels mean, and why their tasks were stopped."""
+"""Rules about services that several components share: labels, ports, schedules, readiness and stop reasons."""

@@ -65,7 +65,11 @@ async def compose_swarm(parent: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncI
     directory = parent / "app"
     directory.mkdir()
     monkeypatch.chdir(directory)
-    for name, value in (("STABLE_S", 0.0), ("STABLE_AFTER_FAILURE_S", 0.0), ("CRASH_TIMEOUT_S", 0.1)):
+    for name, value in (
+        ("CLIENT_STABLE_S", 0.0),
+        ("CLIENT_STABLE_AFTER_FAILURE_S", 0.0),
+        ("CRASH_TIMEOUT_S", 0.1),
+    ):
         monkeypatch.setattr(f"pyswarm.cli.deploy.waiting.health.{name}", value)
     monkeypatch.setattr("pyswarm.cli.deploy.waiting.watch._POLL_S", 0.02)
     # These nodes answer no query, and each `up` has several.

@@ -33,14 +33,20 @@ from pyswarm.cli.tasks.states import (
     state_of,
     waits_for,
 )
+from pyswarm.common.services.readiness import (
+    CLIENT_STABLE_AFTER_FAILURE_S,
+    CLIENT_STABLE_S,
+    Readiness,
+    ServiceSlots,
+    ServingTask,
+    readiness_of,
+    wanted_global_slots,
+)
 from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, UpdateStatus
 
-#: How long a task must have run, as with ``service create``, and how long once another one has failed.
-STABLE_S = 5.0
-STABLE_AFTER_FAILURE_S = 15.0
 #: Programs often exit until their database answers. So crashes count only once the other services have started,
 #: and for this long after that.
 CRASH_TIMEOUT_S = 20.0
@@ -203,43 +209,72 @@ class _ServiceHealth:
         return ServiceProgress(Phase.FAILED, cause, task) if self._is_hopeless else None
 
     def _progress(self, service: Service, snapshot: ProjectSnapshot, now: datetime) -> ServiceProgress:
+        """Returns the phase and the progress line of a service that has not failed."""
         current, job = snapshot.current_tasks(service), is_job(mode_of(service["Spec"]))
         live = [task for task in current if is_live(task) and not snapshot.is_lost(task)]
         completed = _completed_slots(service, snapshot)
         serving = [] if job else [task for task in live if is_running(task) and not is_paused(task)]
-        wanted = _wanted_count(service, snapshot, completed)
-        done = len(completed | {slot_of(task) for task in serving})
-        ages_s = [(now - self._running_since.setdefault(task["ID"], now)).total_seconds() for task in serving]
-        update = _update_of(service)
-        is_updating = update.get("State") in ("updating", "rollback_started")
-        old = [
+        outdated = [
             task
             for task in snapshot.tasks_of(service)
             if is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
         ]
-        # "0/3 running" would read as an outage while the old tasks serve.
-        what = "replaced" if any(map(is_running, old)) else "running"
-        count = f"{done}/{wanted} {'completed' if job or (completed and not serving) else what}"
-        moving = Phase.RESTARTING if self._last_failed else Phase.STARTING
-        if len(serving) <= wanted <= done and not old:
-            stable_s = STABLE_AFTER_FAILURE_S if self._last_failed else STABLE_S
-            if is_updating or any(age_s < stable_s for age_s in ages_s):
-                return ServiceProgress(moving, f"{count}, verifying")
+        slots = ServiceSlots(
+            wanted=_wanted_count(service, snapshot, completed),
+            serving=[ServingTask(slot_of(task), self._running_s(task, now)) for task in serving],
+            completed=completed,
+            is_updating=_update_of(service).get("State") in ("updating", "rollback_started"),
+            has_outdated_tasks=bool(outdated),
+        )
+        if job or (completed and not serving):
+            count = f"{slots.filled}/{slots.wanted} completed"
+        elif any(map(is_running, outdated)):
+            # "0/3 running" would read as an outage while the old tasks serve.
+            count = f"{slots.filled}/{slots.wanted} replaced"
+        else:
+            count = f"{slots.filled}/{slots.wanted} running"
+
+        stable_s = CLIENT_STABLE_AFTER_FAILURE_S if self._last_failed else CLIENT_STABLE_S
+        readiness = readiness_of(slots, stable_s, strict=True)
+        if readiness is Readiness.UP:
             return ServiceProgress(Phase.UP, count)
+        if readiness is Readiness.VERIFYING:
+            return ServiceProgress(self._moving_phase, f"{count}, verifying")
         waiting = [task for task in live if task not in serving]
-        if any(_moves(task, job) for task in waiting):
+        return self._incomplete_progress(service, waiting, count, is_updating=slots.is_updating)
+
+    def _incomplete_progress(
+        self, service: Service, waiting: list[Task], count: str, *, is_updating: bool
+    ) -> ServiceProgress:
+        """Returns the phase and the progress line of a service that lacks tasks, or still has outdated or surplus
+        tasks.
+
+        ``waiting`` are the service's live, up-to-date tasks that do not serve. The line begins with ``count``.
+        """
+        job = is_job(mode_of(service["Spec"]))
+        if moving := next((task for task in waiting if _moves(task, job)), None):
             if self._last_failed:
-                return ServiceProgress(
-                    moving, f"{count}, restarting after: {_error(self._last_failed)}", self._last_failed
-                )
-            task = next(task for task in waiting if _moves(task, job))
-            return ServiceProgress(moving, f"{count}, {_activity(task)}", task)
+                text = f"{count}, restarting after: {_error(self._last_failed)}"
+                return ServiceProgress(Phase.RESTARTING, text, self._last_failed)
+            return ServiceProgress(Phase.STARTING, f"{count}, {_activity(moving)}", moving)
+        update = _update_of(service)
         # The message of an update that is held says what it waits for.
         held = update.get("Message", "").partition(": ")[2] if update.get("State") == "updating" else ""
         if is_updating and not held and not waiting:
-            return ServiceProgress(moving, f"{count}, updating")
+            return ServiceProgress(self._moving_phase, f"{count}, updating")
         reasons = filter(None, (held, *map(_obstacle, waiting)))
         return ServiceProgress(Phase.BLOCKED, f"{count}, {next(reasons, 'waiting')}")
+
+    @property
+    def _moving_phase(self) -> Phase:
+        """The service's phase while it makes progress: RESTARTING once a task has failed, and else STARTING."""
+        return Phase.RESTARTING if self._last_failed else Phase.STARTING
+
+    def _running_s(self, task: Task, now: datetime) -> float:
+        """Returns how long the task has run. A task that is seen running for the first time counts from
+        ``now``.
+        """
+        return (now - self._running_since.setdefault(task["ID"], now)).total_seconds()
 
 
 def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:
@@ -247,14 +282,14 @@ def _completed_slots(service: Service, snapshot: ProjectSnapshot) -> set[str]:
 
 
 def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[str]) -> int:
-    """How many tasks must run or complete. Only its tasks show on which nodes a global service belongs."""
+    """Returns how many tasks must run or complete, given the slots whose tasks have ``completed``."""
     spec = service["Spec"]
     if mode_of(spec) == "replicated":
         return int(spec["Mode"]["Replicated"]["Replicas"])
     if mode_of(spec) == "replicated-job":
         return completions_of(spec)
     tasks = (task for task in snapshot.tasks_of(service) if not snapshot.is_lost(task))
-    return max(1, len(completed | {slot_of(task) for task in tasks if is_wanted(task)}))
+    return wanted_global_slots({slot_of(task) for task in tasks if is_wanted(task)}, completed)
 
 
 def _given_up(service: Service, current: list[Task]) -> Task | None:

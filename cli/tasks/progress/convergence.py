@@ -21,13 +21,13 @@ from pyswarm.cli.tasks.progress.tasks import ProgressView, ServiceSnapshot, view
 from pyswarm.cli.tasks.progress.update_outcome import UpdateOutcome
 from pyswarm.cli.tasks.states import is_stopped
 from pyswarm.common.command_lines import command_line
+from pyswarm.common.services.readiness import CLIENT_STABLE_S
 from pyswarm.common.text import escaped
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task
 
 _POLL_S = 0.2
-_MONITOR_S = 5.0
 #: How long no task may be on its way before a service or job counts as failed, as a failed task may still be
 #: replaced.
 _SETTLED_S = 3.0
@@ -131,7 +131,7 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
         if outcome.observe(service, done, display):
             outcome.tell(False, display)
             return service
-        monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or _MONITOR_S
+        monitor_s = ((service["Spec"].get("UpdateConfig") or {}).get("Monitor") or 0) / 10**9 or CLIENT_STABLE_S
         now = time.monotonic()
         seen = ServiceSnapshot(service, tasks, nodes, outcome.is_going_back)
         if view.show(seen, display):

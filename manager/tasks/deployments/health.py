@@ -1,7 +1,15 @@
 """Decides whether the present deployment of a project has become healthy. Pure."""
 
+import math
 from datetime import datetime
 
+from pyswarm.common.services.readiness import (
+    Readiness,
+    ServiceSlots,
+    ServingTask,
+    readiness_of,
+    wanted_global_slots,
+)
 from pyswarm.common.types import Dependency, Service, ServiceSpec, Task, TaskState
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.consensus.state import View
@@ -51,19 +59,33 @@ def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
 
 
 def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:
-    if service.stopped is not None or is_active(service):
+    if service.stopped is not None:
         return False
     if service.spec.mode.is_job:
-        return has_completed(view, service)
+        return not is_active(service) and has_completed(view, service)
+    return readiness_of(_slots_of(view, service, now), stable_s, strict=False) is Readiness.UP
 
-    def is_good(task: Task) -> bool:
-        if task.status.state is TaskState.COMPLETE:
-            return task.spec.restart_policy.condition != "any"
-        since = task.status.running_since
-        return task.is_serving and (not stable_s or since is None or (now - since).total_seconds() >= stable_s)
 
+def _slots_of(view: View, service: Service, now: datetime) -> ServiceSlots:
+    """Returns how many slots a service that is no job wants, and which up-to-date tasks fill them."""
     tasks = view.tasks.by_service(service.id)
-    good = {t.slot_key for t in tasks if is_good(t) and is_clean(service, t, view.nodes.get(t.node_id))}
+    serving, completed = [], set()
+    for task in tasks:
+        is_done = task.status.state is TaskState.COMPLETE and task.spec.restart_policy.condition != "any"
+        if not (is_done or task.is_serving) or not is_clean(service, task, view.nodes.get(task.node_id)):
+            continue
+        if is_done:
+            completed.add(task.slot_key)
+        else:
+            serving.append(ServingTask(task.slot_key, _running_s(task, now)))
     if service.spec.mode.is_global:
-        return bool(good) and all(task.slot_key in good for task in tasks if task.is_wanted)
-    return len(good) >= service.spec.replicas
+        wanted = wanted_global_slots({task.slot_key for task in tasks if task.is_wanted}, completed)
+    else:
+        wanted = service.spec.replicas
+    return ServiceSlots(wanted, serving, completed, is_updating=is_active(service))
+
+
+def _running_s(task: Task, now: datetime) -> float:
+    """Returns how long the task has run, and never less than 0. A task without a start time counts as stable."""
+    since = task.status.running_since
+    return math.inf if since is None else max(0.0, (now - since).total_seconds())

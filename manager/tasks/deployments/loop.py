@@ -3,14 +3,13 @@
 from msgspec.structs import replace
 
 from pyswarm.common.runtime.clock import Clock
+from pyswarm.common.services.readiness import LEADER_STABLE_AFTER_FAILURE_S, LEADER_STABLE_S
 from pyswarm.common.types.deployment import Deployment, DeploymentState
 from pyswarm.manager.consensus.state import Event, Store, StoreLoop, Transaction, View
 from pyswarm.manager.tasks.deployments.health import is_open, state_of
 from pyswarm.manager.tasks.deployments.history import awaits_client, histories
 
 INTERVAL_S = 3.0
-#: How long tasks must have run. That is longer than a client watches them, whose verdict is to come first.
-STABLE_S, STABLE_AFTER_FAILURE_S = 10.0, 60.0
 
 
 class DeploymentLoop(StoreLoop):
@@ -41,6 +40,7 @@ class DeploymentLoop(StoreLoop):
 
 def _judge(tx: Transaction, deployment_id: str) -> bool:
     if (deployment := tx.view.deployments.get(deployment_id)) is not None:
-        stable_s = STABLE_AFTER_FAILURE_S if deployment.state is DeploymentState.FAILED else STABLE_S
+        has_failed = deployment.state is DeploymentState.FAILED
+        stable_s = LEADER_STABLE_AFTER_FAILURE_S if has_failed else LEADER_STABLE_S
         tx.update(replace(deployment, state=state_of(tx.view, deployment, tx.now, stable_s)))
     return True

@@ -8,14 +8,12 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from pyswarm.common.services.readiness import CLIENT_STABLE_S
 from pyswarm.common.types.deployment import Deployment, DeploymentNote, DeploymentSpec, DeploymentState
 from pyswarm.manager.consensus.state import Transaction, View
 from pyswarm.manager.tasks.deployments.health import state_of
 from pyswarm.manager.tasks.deployments.history import attempts, expired, history_of
 from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, credentials_of, name_of
-
-#: How long the tasks of a deployment must have run when the next one begins.
-_STABLE_S = 5.0
 
 
 def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
@@ -32,7 +30,7 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
     if history:
         left = history[-1]
         is_repeated = left.note.rollback_to == new.note.rollback_to > 0
-        state = left.state if is_repeated else state_of(tx.view, left, tx.now, _STABLE_S)
+        state = left.state if is_repeated else state_of(tx.view, left, tx.now, CLIENT_STABLE_S)
         stopped = tuple(name for name in left.spec.stopped if name in now.spec.stopped or not now.spec.services)
         spec = replace(left.spec, files=_with_rotated(tx.view, left, now), stopped=stopped)
         tx.update(replace(left, spec=spec, state=state, backups=tuple(backups)))

@@ -116,7 +116,7 @@ async def test_the_managers_see_a_detached_deployment_become_healthy(
     swarm: ComposeSwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loop, "INTERVAL_S", 0.02)
-    monkeypatch.setattr(loop, "STABLE_S", 0.0)
+    monkeypatch.setattr(loop, "LEADER_STABLE_S", 0.0)
     await up(swarm, {"web": service("web:0")}, "-d")
     await up(swarm, {"web": service()}, "-d")
     assert "no earlier deployment of app was healthy" in await roll_back(swarm, code=1)
