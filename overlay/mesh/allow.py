@@ -1,8 +1,10 @@
-"""The table that limits who reaches published ports: ``pyswarm.ports.allow``. Pure.
+"""Builds the nftables table that limits which clients reach published ports (the label ``pyswarm.ports.allow``).
+Pure.
 
-It sees packets before their destination is translated, so the same rules cover the mesh, the engine's rules for
-mode ``host``, and the relays and the engine's proxy, which take IPv6. It does not spare established connections,
-so a client that is taken off the list is cut off. A port on ``[::]`` alone has a list with all of IPv6.
+- The table sees packets before their destination is translated. So the same rules cover the routing mesh, the
+  engine's rules for ports in mode ``host``, and IPv6 clients, whom the relays and the engine's proxy serve.
+- Established connections are not exempt, so a client that is removed from an allowlist is cut off.
+- A port that is published on ``[::]`` alone gets an allowlist that holds all of IPv6.
 """
 
 import hashlib
@@ -22,20 +24,22 @@ _ARRIVE = NftChain(
     (
         "ct direction reply accept",
         'iifname "lo" accept',
-        # A service may publish the resolver's port.
+        # A service may publish port 53, and its allowlist must not block queries to the resolver.
         f"ip daddr {RESOLVER_ADDR} {_NAMES} accept",
         f'iifname "pswb*" {_NAMES} accept',
         "meta l4proto . th dport vmap @ports",
     ),
     "filter hook prerouting priority -140",
 )
-#: What the host only forwards has this port by chance, as has what another host sends to a task.
+#: Accepts packets that are not addressed to this host. A packet that the host only forwards, or that another host
+#: sends to a task, has a restricted port only by chance.
 _NOT_FOR_HERE = "fib daddr type != { local, broadcast, anycast, multicast } accept"
 
 
 def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedPort]:
-    """Returns the mesh's ports that have a list, and those of this host's tasks. A client of a port with two lists
-    has to be on both."""
+    """Returns the ports that have an allowlist: ports of the routing mesh, and ports of this host's tasks in mode
+    ``host``. If a port has two allowlists, a client has to be on both.
+    """
     of_mesh = []
     for service in state.services.values():
         if service.ports_allow:
@@ -49,12 +53,15 @@ def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedP
 
 
 def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
-    """Returns the table; None if it would limit nothing."""
+    """Returns the nftables table that drops clients which are not on a port's allowlist, or None if the table
+    would drop nothing.
+    """
     rules: dict[tuple[str, int], set[str]] = {}
     sets: dict[str, NftSet] = {}
     for port in (each for each in ports if each.allow):
         addr = ip_address(port.host_ip or "::")
-        # Another list is another set, as nftables refuses some changes of overlapping intervals.
+        # Each distinct allowlist gets a set with a name of its own, as nftables refuses some changes of
+        # overlapping intervals.
         digest = hashlib.sha256(",".join(port.allow).encode()).hexdigest()[:16]
         for version, family, networks in _by_family(port.allow):
             name = f"v{version}_{digest}"
@@ -73,7 +80,9 @@ def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
 
 
 def _by_family(allow: tuple[str, ...]) -> list[tuple[int, str, list[str]]]:
-    """Returns the version, nftables' name and the networks of each family, each address in only one of them."""
+    """Splits an allowlist into IPv4 and IPv6. Returns, for each family, the IP version, the family's name in
+    nftables, and its subnets, merged so that they do not overlap.
+    """
     v4 = collapse_addresses(IPv4Network(each) for each in allow if ":" not in each)
     v6 = collapse_addresses(IPv6Network(each) for each in allow if ":" in each)
     return [(4, "ip", [*map(str, v4)]), (6, "ip6", [*map(str, v6)])]

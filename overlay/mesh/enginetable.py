@@ -1,9 +1,9 @@
-"""Lets the mesh's packets pass the rules of an engine with ``"firewall-backend": "nftables"``.
+"""Lets the mesh's packets pass the rules of a Docker Engine with ``"firewall-backend": "nftables"``.
 
-Such an engine has its rules in a table of its own. That has no chain for others like iptables' DOCKER-USER, and
-drops packets to containers except for ports that the engine published. So our rules stand at the beginning of the
-engine's own chain. What may come in through the mesh is decided by the mesh's own table. An engine that starts
-recreates its table.
+Such an engine keeps its rules in a table of its own, which drops packets to containers except for ports that the
+engine published. The table has no chain for users' rules, like DOCKER-USER in iptables, so our rules are inserted
+at the beginning of the engine's own chain. The mesh's own table decides what may come in through the mesh. The
+engine recreates its table whenever it starts.
 """
 
 import errno
@@ -18,9 +18,10 @@ from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORI
 
 TABLE = "docker-bridges"
 FORWARD = "filter-FORWARD"
-#: The prefix of the engine's chain for a bridge whose containers leave under the host's address.
+#: The name prefix of the engine's chain that masquerades the egress traffic of a bridge. The bridge's name
+#: follows.
 _LEAVING = "nat-postrouting-out__"
-#: Our rules have this and a number as their comment, which identifies them and their order.
+#: The comment of each of our rules is this word and a number, which identify the rule and its position.
 _MARK = "pyswarm"
 #: The C library's words for ENOENT, which libnftables prints.
 _MISSING = os.strerror(errno.ENOENT)
@@ -29,13 +30,17 @@ RULES = (
     f'oifname "{DEVICE}" accept',
     f"ct mark & {ENTRY_MARK | ORIGIN_MARK:#x} == {ENTRY_MARK:#x} accept",
 )
-#: On a host with the encrypted device.
+#: The rules for a host that has the encrypted device.
 _ALL_RULES = (*RULES, f'iifname "{ENCRYPTED_DEVICE}" accept', f'oifname "{ENCRYPTED_DEVICE}" accept')
 
 
 def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
-    """Adds our rules to the engine's, or removes them. Returns how many changes that took, and whether ours had
-    been removed from outside. Blocking. Raises OverlayError."""
+    """Adds the rules that accept the mesh's packets to the engine's firewall rules, or removes them if ``wanted``
+    is false. Uses the engine's nftables table if there is one, and iptables otherwise.
+
+    Returns the number of changes, and whether another program had removed our rules, which is detected for
+    iptables only. Blocking. Raises OverlayError.
+    """
     with Nft() as nft:
         chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")
         if chain is not None:
@@ -55,19 +60,21 @@ def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]
     if [rule.get("comment") for rule in rules[: len(wanted)]] == comments and len(ours) == len(wanted):
         return []
     commands = [f"delete rule ip {TABLE} {FORWARD} handle {rule['handle']}" for rule in ours]
-    # Each is inserted before those that were inserted earlier.
+    # Each rule is inserted at the top of the chain, so the last rule has to be inserted first.
     added = reversed(list(zip(wanted, comments, strict=True)))
     return commands + [f'insert rule ip {TABLE} {FORWARD} {rule} comment "{comment}"' for rule, comment in added]
 
 
 def masqueraded() -> frozenset[str]:
-    """Returns the bridges whose containers leave under the host's address by a rule in the engine's table."""
+    """Returns the bridges whose egress traffic is masqueraded by a rule in the engine's nftables table."""
     with Nft() as nft:
         return leaving_masqueraded(_listed(nft, f"list table ip {TABLE}") or ())
 
 
 def leaving_masqueraded(table: Sequence[Mapping[str, Any]]) -> frozenset[str]:
-    """Returns the same from a listing of the table. Pure."""
+    """Returns the bridges whose egress traffic is masqueraded, given a JSON listing of the engine's table.
+    Pure.
+    """
     rules = [entry["rule"] for entry in table if "rule" in entry]
     return frozenset(
         rule["chain"].removeprefix(_LEAVING)
@@ -78,11 +85,13 @@ def leaving_masqueraded(table: Sequence[Mapping[str, Any]]) -> frozenset[str]:
 
 
 def _listed(nft: Nft, command: str) -> list[dict[str, Any]] | None:
-    """Returns what a ``list`` command finds; None if it does not exist. Raises OverlayError."""
+    """Runs an nft ``list`` command and returns the listed objects, or None if the chain or table does not exist.
+    Raises OverlayError.
+    """
     try:
         return nft.listing(command)
     except OverlayError as exc:
-        # Other failures pass. If the table were taken for missing then, nothing might ever correct that.
+        # Any other failure is raised. If it counted as a missing table, nothing might ever correct that mistake.
         if _MISSING in str(exc):
             return None
         raise

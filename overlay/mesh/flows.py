@@ -1,7 +1,8 @@
-"""The searches for stale flows that passes have left to do, and the routes that have to wait for them.
+"""Queues the searches for stale conntrack flows, and keeps the routes that these flows use until the searches have
+run.
 
-A search can take seconds on a busy host, and the pass that withdraws the next task must not wait that long. So
-passes only queue searches, and another thread runs them.
+A search can take seconds on a busy host, and the reconciliation pass that withdraws the next task must not wait
+that long. So passes only queue searches, and another thread runs them.
 """
 
 import threading
@@ -14,16 +15,21 @@ from pyswarm.overlay.types.mesh import MeshRoute
 
 
 class StaleFlows:
-    """`forget` and `is_pending` are for any thread, the rest for that of the passes."""
+    """A queue of searches that delete the conntrack flows whose target is gone. It also tracks the routes that
+    must stay until those flows are deleted.
+
+    `forget` and `is_pending` may be used from any thread. The other methods are for the thread that runs the
+    mesh's reconciliation passes.
+    """
 
     def __init__(self, delete: Callable[[FlowSearch], None] = delete_flows) -> None:
         self._delete = delete
         self._applied = self._current = FlowTargets()
         self._queue_lock, self._search_lock = threading.Lock(), threading.Lock()
         self._queue: set[FlowScope] = set()
-        #: How many changes have queued searches, and for how many of them these have run.
+        #: The number of table changes that have queued searches, and the number of those whose searches have run.
         self._queued = self._done = 0
-        #: The routes that are no longer wanted, each with the change that it waits for.
+        #: The routes that are no longer wanted, each with the number of the change whose searches it waits for.
         self._held: dict[MeshRoute, int] = {}
 
     @property
@@ -32,11 +38,15 @@ class StaleFlows:
         return self._done < self._queued
 
     def expect(self, targets: FlowTargets) -> None:
-        """Takes the targets that the table is about to get, so that a running search spares their flows."""
+        """Records the targets that the mesh's table is about to get, so that a running search does not delete
+        flows to them.
+        """
         self._current = targets
 
     def changed(self, *, in_doubt: bool = False) -> None:
-        """Queues the searches that are due now that the table has the expected targets. See `scopes`."""
+        """Queues the searches for the flows that became stale when the mesh's table got the targets given to
+        `expect`. For ``in_doubt``, see `scopes`.
+        """
         due = scopes(self._applied, self._current, in_doubt=in_doubt)
         self._applied = self._current
         if due:
@@ -45,15 +55,21 @@ class StaleFlows:
                 self._queued += 1
 
     def hold(self, unwanted: Iterable[MeshRoute]) -> frozenset[MeshRoute]:
-        """Returns those of the ``unwanted`` routes that flows may still use. Without its route, a flow's next
-        packets would take the default route. One to an address that a local task has got goes at once."""
+        """Returns the ``unwanted`` routes that must stay for now, because stale flows may still use them, and
+        remembers them until the queued searches have run.
+
+        Without its route, a flow's next packets would take the default route. A route to an address that now
+        belongs to a local task is never held.
+        """
         remote = (route for route in unwanted if route.dst not in self._current.egress_addrs)
         awaited = {route: self._held.get(route, self._queued) for route in remote}
         self._held = {route: change for route, change in awaited.items() if change > self._done}
         return frozenset(self._held)
 
     def forget(self) -> None:
-        """Runs the queued searches. Blocking. Raises OverlayError; then they stay queued."""
+        """Runs the queued searches, which delete stale flows from conntrack. Blocking. Raises OverlayError; the
+        searches then stay queued.
+        """
         with self._search_lock:
             with self._queue_lock:
                 taken, self._queue, change = self._queue, set(), self._queued

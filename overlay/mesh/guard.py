@@ -1,12 +1,13 @@
-"""The guard's table of nftables. Pure.
+"""Builds the guard: the nftables table that isolates the cluster's networks on a host, whether or not ports are
+published. Pure.
 
-It accepts frames of the cluster's networks from the cluster's hosts only, by the rules of the transport.
-
-It also decides who may open connections between this host's bridges. The engine has rules for that too, and for
-the address with which containers leave, but makes them only when it starts. A reloaded firewall removes them, and
-with them what keeps the cluster's networks apart.
-
-As the one table that is always there, it also fits forwarded TCP connections to the MTU of their route.
+- Tunnel frames of the cluster's networks are accepted only from the cluster's hosts, by the rules of the
+  transport.
+- The guard decides who may open connections between this host's bridges. The engine has rules for that too, but
+  creates them only when it starts. Reloading the firewall removes the engine's rules, and the cluster's networks
+  would no longer be isolated from each other.
+- As the only table that always exists, the guard also clamps the MSS of forwarded TCP connections to the MTU of
+  their route.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,8 +23,9 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 _REPLIES: Final = f"ct direction reply ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x} accept"
 _PROBES: Final = "icmp type { echo-request, echo-reply } accept"
 _NOT_LED: Final = f"ct mark & {names.ENTRY_MARK:#010x} != {names.ENTRY_MARK:#010x}"
-#: Nothing is forwarded out of a network. Frames within one pass here too for a moment, when the engine has
-#: made a bridge.
+#: Sends packets that leave a network's bridge to the chain that drops them, unless they are for a published port.
+#: Frames within one network are exempt: they pass this hook too for a moment, after the engine has created a
+#: bridge.
 OUT_OF_NETWORKS: Final = 'iifname "pswb*" iifname . oifname != @within jump leave'
 #: From an internal network, neither published ports nor anything of the host can be reached, except its resolver.
 #: Containers that are on another network as well reach them by the egress bridge.
@@ -31,15 +33,17 @@ _LEAVE: Final = NftChain((f"{_NOT_LED} drop", "ct direction original iifname @in
 TO_THE_HOST: Final = 'iifname "pswb*" ct state new iifname @internal jump names_only'
 _NAMES: Final = f"meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT}"
 _NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_NAMES} accept", "drop"))
-#: By the host's address on the network's bridge, the only one that a container without egress bridge can reach.
+#: Redirects DNS queries from internal networks to the resolver. They are sent to the host's address on the
+#: network's bridge, the only one that a container without the egress bridge can reach.
 _NAMES_TO_RESOLVER: Final = (
     f'iifname "pswb*" iifname @internal fib daddr type local {_NAMES} dnat to {RESOLVER_ADDR}'
 )
 #: Containers of all networks are on the egress bridge. Connections to them through it are accepted only for ports
 #: that the cluster or the engine publishes.
 THROUGH_EGRESS_BRIDGE: Final = f'ct state new oifname "{EGRESS_DEVICE}" ct status & dnat == 0 drop'
-#: A routed network takes packets from the wire by their addresses. A container of another network could forge
-#: them, and its host's default route may lead to a host of that network.
+#: Drops packets from an egress bridge that pose as traffic of routed networks. A routed network accepts packets
+#: from the wire by their addresses. A container of another network could forge these addresses, and its host's
+#: default route may lead to a host of the routed network.
 _AS_ROUTED: Final = f"iifname {names.matching(names.EGRESS_BRIDGES)} ip saddr @routed ip daddr @routed drop"
 #: The engine's bridges have an MTU of 1500 whatever the host's interfaces have, and keep it while containers run.
 #: A peer would send segments of that size, and many paths drop them without ICMP. The kernel takes the smaller MTU
@@ -58,10 +62,14 @@ def guard_table(
     devices: Sequence[str] = (names.DEVICE,),
     routed: Sequence[str] = (),
 ) -> NftTable:
-    """Returns the guard's table. ``members`` are the data-path addresses of all hosts, ``here`` is this one's.
-    ``networks`` has the VNI of each network, and whether it is internal; ``attached`` has those with a device on
-    this host. ``closed``: nothing is published, so nothing is forwarded that comes through the mesh's
-    ``devices``. ``routed`` has the subnets of routed networks."""
+    """Returns the guard's nftables table, which isolates the cluster's networks on this host.
+
+    - ``members`` are the data-path addresses of all hosts, and ``here`` is this host's underlay.
+    - ``networks`` maps the VNI of each network to whether the network is internal.
+    - ``attached`` has the VNIs of the networks that have a device on this host.
+    - ``closed`` means that the mesh has no table, so nothing that arrives on the mesh's ``devices`` is forwarded.
+    - ``routed`` has the subnets of routed networks.
+    """
     arrives = f"iifname {names.matching(devices)}"
     probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)
     frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
@@ -80,7 +88,7 @@ def guard_table(
     return NftTable(
         names.GUARD_TABLE,
         {
-            # Before published ports are forwarded, as one of them may be port 53.
+            # This chain runs before published ports are forwarded, as one of them may be port 53.
             "ask": NftChain((_NAMES_TO_RESOLVER,), "nat hook prerouting priority -106"),
             "arrive": NftChain(
                 (*frames.input, f"{arrives} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"

@@ -1,19 +1,20 @@
-"""Lets the mesh's packets pass the engine's iptables rules, by rules in its chain for the host's owner,
-DOCKER-USER.
+"""Lets the mesh's packets pass the Docker Engine's iptables rules, by adding rules to the chains DOCKER-USER and
+FORWARD.
 
-The engine drops forwarded packets that it does not expect, so three rules accept those of the mesh. What may come
-in through the mesh is decided by the mesh's own table. The rules stand last in the chain, so that the owner's
-rules go first. An engine that is restarted while containers run puts its own refusals before that chain: the chain
-is put first again. The ``iptables`` program is used, as the engine does it, because only that knows which of its
-two backends the host uses.
+- The engine drops forwarded packets that it does not expect, so three rules accept the mesh's packets. The mesh's
+  own table decides what may come in through the mesh.
+- The rules are last in DOCKER-USER, so that the admin's rules there go first.
+- The jump to DOCKER-USER is kept first in FORWARD. An engine that is restarted while containers run puts its own
+  drop rules before that jump.
+- The same rules also follow right behind the jump, because the engine removes the jump for a moment whenever it
+  creates a network. A connection whose first packet is lost retries only after a second, and may then meet the
+  same gap on another host.
+- Rules are deleted by their text and never by their number, because engines and firewalls may change the chains at
+  the same time. All changes of a pass are one transaction. If iptables refuses it because the rules have changed
+  meanwhile, they are read again.
 
-The engine removes its jump to that chain for a moment whenever it makes a network. So the rules stand right behind
-the jump as well: a connection whose first packet is lost repeats it only after a second, and may meet the same on
-another host.
-
-Engines and firewalls may change all this at the same time. So rules are deleted by their text and never by their
-number, which could be another rule's by then. All changes of a pass are one transaction, which is refused as a
-whole if the rules it was planned from have changed. Then they are read again.
+The ``iptables`` program is used, as the engine does, because only that program knows which of its two backends the
+host uses.
 """
 
 import re
@@ -25,7 +26,7 @@ from pyswarm.overlay.errors import OverlayError
 from pyswarm.overlay.mesh.names import DEVICE, ENCRYPTED_DEVICE, ENTRY_MARK, ORIGIN_MARK
 
 CHAIN = "DOCKER-USER"
-#: The chain that jumps to it.
+#: The chain that jumps to DOCKER-USER.
 ENTRANCE = "FORWARD"
 _JUMP = f"-j {CHAIN}"
 RULES = (
@@ -33,22 +34,25 @@ RULES = (
     f"-o {DEVICE} -j ACCEPT",
     f"-m connmark --mark {ENTRY_MARK:#x}/{ENTRY_MARK | ORIGIN_MARK:#x} -j ACCEPT",
 )
-#: On a host with the encrypted device.
+#: The rules for a host that has the encrypted device.
 _ALL_RULES = (*RULES, f"-i {ENCRYPTED_DEVICE} -j ACCEPT", f"-o {ENCRYPTED_DEVICE} -j ACCEPT")
 _END = f"-A {CHAIN} -j RETURN"
-#: The engine's rule by which containers behind a bridge leave under the host's address.
+#: Matches the engine's rule that masquerades the egress traffic of a bridge, and captures the bridge's name.
 _LEAVING = re.compile(r"-A POSTROUTING .*! -o (\S+) -j MASQUERADE")
 _PROGRAM = "iptables"
-#: Attempts, as a firewall may just be changing the rules.
+#: How often a transaction is tried, as a firewall may be changing the rules at the same time.
 _ATTEMPTS = 5
 _TIMEOUT_S = 20.0
-_LOCKED = 4  # exit code of iptables
+_LOCKED = 4  # The exit code of iptables while another program holds its lock.
 
 
 def plan_user_chain(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
-    """Returns the iptables commands that put ``wanted`` last in the chain, before its final RETURN, and remove all
-    other rules of ours. Pure. ``listing`` is the chain as ``iptables -S`` prints it; nothing is done if there is
-    no chain."""
+    """Returns the iptables commands that put the ``wanted`` rules last in DOCKER-USER, before its final RETURN,
+    and remove all other rules of ours. Pure.
+
+    ``listing`` is the chain as ``iptables -S`` prints it. Returns no commands if the chain does not exist, or
+    already has exactly the wanted rules of ours before the RETURN.
+    """
     if f"-N {CHAIN}" not in listing:
         return []
     rules = [line for line in listing if line.startswith(f"-A {CHAIN} ")]
@@ -64,9 +68,12 @@ def plan_user_chain(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
 
 
 def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
-    """Returns the iptables commands that put the jump to the chain first in FORWARD, with ``wanted`` right behind.
-    When none is wanted they remove ours, and leave one jump. Pure. ``listing`` is FORWARD as ``iptables -S``
-    prints it."""
+    """Returns the iptables commands that put the jump to DOCKER-USER first in FORWARD, with the ``wanted`` rules
+    right behind it. Pure.
+
+    If no rule is wanted, the commands remove our rules and any duplicate of the jump. ``listing`` is FORWARD as
+    ``iptables -S`` prints it.
+    """
     rules = [line.removeprefix(f"-A {ENTRANCE} ") for line in listing if line.startswith(f"-A {ENTRANCE} ")]
     # The engine removes its jump and adds it again. If we have added one in between, there are two.
     first = [_JUMP, *wanted] if wanted or rules.count(_JUMP) > 1 else []
@@ -78,14 +85,20 @@ def plan_entrance(listing: Sequence[str], wanted: Sequence[str]) -> list[str]:
 
 
 def is_damaged(listing: Sequence[str]) -> bool:
-    """Whether rules of ours are missing although the engine has not just made the chain. Pure."""
+    """Returns whether rules of ours are missing from the listing of DOCKER-USER. A chain that holds only its final
+    RETURN is not damaged, as the engine has just created it. Pure.
+    """
     rules = [line for line in listing if line.startswith(f"-A {CHAIN} ")]
     return rules != [_END] and not {f"-A {CHAIN} {rule}" for rule in RULES} <= set(rules)
 
 
 def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
-    """Adds the mesh's rules to the chains, or removes them. Returns how many commands that took, and whether ours
-    had been removed from outside. Blocking. Raises OverlayError."""
+    """Adds the rules that accept the mesh's packets to DOCKER-USER and FORWARD, or removes them if ``wanted`` is
+    false.
+
+    Returns the number of iptables commands that this took, and whether another program had removed our rules.
+    Blocking. Raises OverlayError.
+    """
     if not wanted and shutil.which(_PROGRAM) is None:
         return 0, False
     damaged = False
@@ -135,21 +148,28 @@ def restore_rules(batch: str, program: str = _PROGRAM) -> None:
 
 
 def masqueraded() -> frozenset[str]:
-    """Returns the bridges whose containers leave under the host's address by a rule of the engine. Blocking.
-    Raises OverlayError."""
+    """Returns the bridges whose egress traffic is masqueraded by an iptables rule of the engine. Blocking. Raises
+    OverlayError.
+    """
     if shutil.which(_PROGRAM) is None:
         return frozenset()
     return leaving_masqueraded(_listed("-t", "nat", "-S", "POSTROUTING"))
 
 
 def leaving_masqueraded(listing: Sequence[str]) -> frozenset[str]:
-    """Returns the same from the output of ``iptables -S``. Pure."""
+    """Returns the bridges whose egress traffic is masqueraded, given the chain POSTROUTING as ``iptables -S``
+    prints it. Pure.
+    """
     return frozenset(found[1] for line in listing if (found := _LEAVING.fullmatch(line)))
 
 
 def _listed(*arguments: str) -> list[str]:
-    """Returns what ``iptables`` lists; nothing for a chain that does not exist. Raises OverlayError while another
-    program keeps the rules locked, as an unread chain must not pass for an empty one."""
+    """Runs ``iptables`` with ``arguments`` and returns the lines of its output, which are none for a chain that
+    does not exist.
+
+    Raises OverlayError while another program keeps the rules locked, as an unread chain must not be taken for an
+    empty one.
+    """
     done = _run(_PROGRAM, *arguments)
     if done.returncode == _LOCKED:
         raise OverlayError(f"the host's rules cannot be read: {done.stderr.strip()[:200]}")

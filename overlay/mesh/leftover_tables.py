@@ -1,4 +1,4 @@
-"""Removes tables of ours that have outlived the data plane they were made for."""
+"""Removes pyswarm's nftables tables when the network devices that they were made for no longer exist."""
 
 import socket
 
@@ -10,8 +10,12 @@ _PREFIX = "pyswarm_"
 
 
 def remove_leftover_tables() -> None:
-    """Removes all our tables if the host has none of our tunnel devices, as when a saved ruleset was loaded at
-    boot. Until a state arrives, they would forward to the tasks of another day. Blocking; raises OverlayError."""
+    """Removes all of pyswarm's nftables tables if the host has none of pyswarm's tunnel devices, as when a saved
+    ruleset was loaded at boot.
+
+    Until the cluster's state arrives, such tables would forward connections to the tasks that ran when the ruleset
+    was saved. Blocking. Raises OverlayError.
+    """
     devices = (*names.DEVICES, names.REPLICATION_DEVICE)
     if any(is_vxlan_device(name) or name in devices for _, name in socket.if_nameindex()):
         return

@@ -1,8 +1,8 @@
-"""Lets containers leave the host under its address while the engine's own rule for that is missing.
+"""Masquerades the egress traffic of containers while the Docker Engine's own rule for that is missing.
 
-The engine makes that rule only when it starts, and a reloaded firewall removes it. Ours is there only while the
-engine's is not: the host's owner may have rules before the engine's that exempt some destinations, such as another
-site that knows the route back, and a second rule would not respect them.
+The engine creates its rule only when it starts, and reloading the firewall removes it. Our rule exists only while
+the engine's is missing. The admin may have rules before the engine's that exempt some destinations, such as
+another site that knows the route back, and a second masquerade rule would not respect them.
 """
 
 from collections.abc import Iterable
@@ -15,7 +15,9 @@ from pyswarm.overlay.types.nftables import NftChain, NftTable
 
 
 class Masquerade:
-    """Not thread-safe: one thread at a time."""
+    """Keeps an nftables table that masquerades the traffic of each egress bridge for which the engine's own rule
+    is missing. Not thread-safe.
+    """
 
     def __init__(self) -> None:
         self._table = TableReconciler(names.MASQUERADE_TABLE)
@@ -23,12 +25,16 @@ class Masquerade:
 
     @property
     def stands_in(self) -> bool:
-        """Whether a rule of the engine was missing at the last look."""
+        """Whether our table replaces a missing masquerade rule of the engine, as of the last `check`."""
         return bool(self._lacking)
 
     def check(self, bridges: Iterable[str]) -> list[Finding]:
-        """Compares, and adds or removes our table. Returns which rules of the engine have disappeared since the
-        last call. ``bridges`` are the egress bridges. Raises OverlayError."""
+        """Finds the egress ``bridges`` that lack the engine's masquerade rule, and adds, updates or removes our
+        table accordingly.
+
+        Returns a finding for each rule of the engine that has disappeared since the last call. Raises
+        OverlayError.
+        """
         before, lacking = self._lacking, frozenset(bridges) - iptables.masqueraded() - enginetable.masqueraded()
         self._lacking = None
         self._table.keep(stand_in(lacking) if lacking else None)
@@ -40,12 +46,14 @@ class Masquerade:
         ]
 
     def remove(self) -> int:
-        """Removes our table; returns how many changes that took."""
+        """Removes our masquerade table. Returns 1 if the table existed, and 0 otherwise."""
         self._lacking = None
         return self._table.keep(None)
 
 
 def stand_in(bridges: Iterable[str]) -> NftTable:
-    """Returns the table that replaces the engine's rules for these bridges. Pure."""
+    """Returns the nftables table that masquerades the egress traffic of these bridges in place of the engine's
+    rules. Pure.
+    """
     rules = tuple(f'iifname "{bridge}" oifname != "{bridge}" masquerade' for bridge in sorted(bridges))
     return NftTable(names.MASQUERADE_TABLE, {"outside": NftChain(rules, "nat hook postrouting priority 150")}, {})

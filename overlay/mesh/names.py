@@ -1,8 +1,12 @@
-"""Names and numbers of the routing mesh, the same on every host. Pure.
+"""Defines the device names, marks, rule priorities and table numbers of the routing mesh, which are the same on
+every host. Pure.
 
-A packet is routed by its mark, which is copied from its connection's mark. That is ``ENTRY_MARK`` on the host
-where the client's connection arrived, and ``ORIGIN_MARK`` with that host's number on the task's host, so that
-replies return there. If it came through the encrypted device, it has ``ENCRYPTED_MARK`` too.
+A packet is routed by its mark, which is copied from its connection's mark:
+
+- On the entry host, where the client's connection arrived, the mark is ``ENTRY_MARK``.
+- On the task's host, it is ``ORIGIN_MARK`` plus the entry host's number (its mesh index), so that replies return
+  to the entry host.
+- A connection that came through the encrypted device has ``ENCRYPTED_MARK`` too.
 """
 
 from collections.abc import Sequence
@@ -12,13 +16,15 @@ from typing import Final
 from pyswarm.overlay.types.mesh import MESH_DEVICE
 from pyswarm.overlay.types.network import EGRESS_DEVICE
 
-#: The device that carries connections between hosts, and its VNI; those of networks are greater.
+#: The device that carries connections between hosts, and its VNI. The VNIs of networks are greater.
 DEVICE: Final = MESH_DEVICE
 VNI: Final = 4095
-#: The same for tasks on encrypted networks, and for all in an encrypted swarm. Its socket is behind WireGuard.
+#: The device that carries connections to tasks on encrypted networks, and to all tasks of an encrypted swarm. Its
+#: socket is behind WireGuard.
 ENCRYPTED_DEVICE: Final = "pswenc"
 DEVICES: Final = (DEVICE, ENCRYPTED_DEVICE)
-#: The device of synchronous volumes, for which the host's firewall is opened too, and its table of nftables.
+#: The device through which synchronous volumes are replicated, and its nftables table. The host's firewall is
+#: opened for this device too.
 REPLICATION_DEVICE: Final = "pswrepl"
 REPLICATION_TABLE: Final = "pyswarm_replication"
 ALIAS: Final = "pyswarm:mesh"
@@ -39,8 +45,8 @@ ORIGIN_MARK: Final = 0x1000
 #: The bits of ``ORIGIN_MARK`` and of the host's number.
 ORIGIN_MASK: Final = 0x1FFF
 ENCRYPTED_MARK: Final = 0x4000
-#: Of packets that are routed as usual, but have to show that they have passed the mesh's table. No host has the
-#: number 0.
+#: The mark of packets that are routed as usual, but have to show that they have passed the mesh's table. It cannot
+#: be confused with a host's mark, as no host has the number 0.
 CHECKED_MARK: Final = ORIGIN_MARK
 #: All bits that a mesh without encryption uses.
 MARK_MASK: Final = 0x3FFF
@@ -54,26 +60,28 @@ ENCRYPTED_ORIGIN_PRIORITY: Final = 104
 NO_ORIGIN_PRIORITY: Final = 105
 FIRST_ORIGIN_PRIORITY: Final = 110
 END_PRIORITY: Final = 4500
-#: The first of three.
+#: The priority of the first of the three routing rules for the HTTPS proxy's connections.
 PROXY_PRIORITY: Final = 4510
-#: After the rules of routed networks.
+#: The priority of the rule that looks up ``BLACKHOLE_TABLE``. It comes after the rules of routed networks.
 BLACKHOLE_PRIORITY: Final = 4900
 MAIN_TABLE: Final = 254
-#: The routing table with a route to each task. The one with the route back to host N has this number plus N.
+#: The routing table with a route to each task on another host. The table with the route back to host N has this
+#: number plus N.
 TASKS_TABLE: Final = 4_095_000
-#: The table with a blackhole for each encrypted task elsewhere. The one with the encrypted route back to host N
-#: has this number plus N.
+#: The routing table with a blackhole route for each encrypted task on another host. The table with the encrypted
+#: route back to host N has this number plus N.
 BLACKHOLE_TABLE: Final = 4_090_000
 
-#: All addresses of hosts on each device.
+#: The subnet of the hosts' addresses on each device.
 ADDRS: Final = {DEVICE: "169.254.224.0/20", ENCRYPTED_DEVICE: "169.254.240.0/20"}
 ALL_ADDRS: Final = "169.254.224.0/19"
 _FIRST_ADDRS: Final = {device: IPv4Address(addrs.partition("/")[0]) for device, addrs in ADDRS.items()}
 
 
 def mesh_addr(index: int, device: str = DEVICE) -> str:
-    """Returns a host's address on a device of the mesh. It is link-local, as no network of the cluster or of a
-    site has such addresses."""
+    """Returns the address that the host with mesh index ``index`` has on a device of the mesh. The address is
+    link-local, as no network of the cluster or of a site has such addresses.
+    """
     return str(_FIRST_ADDRS[device] + index)
 
 
@@ -84,15 +92,19 @@ def matching(devices: Sequence[str]) -> str:
 
 
 def mesh_mac(index: int) -> str:
-    """Returns the MAC of a host's device, the same after each start."""
+    """Returns the MAC address of the mesh's devices on the host with mesh index ``index``. It is the same after
+    each start.
+    """
     return f"0e:fe:00:00:{index >> 8:02x}:{index & 0xFF:02x}"
 
 
 def origin_mark(index: int) -> int:
-    """Returns the mark of connections that came from the host with this number."""
+    """Returns the mark of connections that entered the mesh at the host with mesh index ``index``."""
     return ORIGIN_MARK + index
 
 
 def origin_table(index: int, device: str = DEVICE) -> int:
-    """Returns the number of the routing table with the route back to that host."""
+    """Returns the number of the routing table that routes replies through ``device`` back to the host with mesh
+    index ``index``.
+    """
     return (TASKS_TABLE if device == DEVICE else BLACKHOLE_TABLE) + index

@@ -1,4 +1,6 @@
-"""Reads everything that the kernel has of the mesh, and carries out a plan. Blocking, for one worker thread."""
+"""Reads the mesh's devices, routes, routing rules and settings from the kernel, and applies planned changes to
+them. Blocking, for one worker thread.
+"""
 
 import itertools
 import socket
@@ -55,7 +57,9 @@ _SETTINGS = (
 
 
 class MeshNetlink:
-    """Opens netlink sockets in the network namespace of the calling thread."""
+    """Reads and changes the mesh's state in the kernel through the given netlink sockets: devices, addresses,
+    routes, routing rules, policies and sysctl settings. It does not handle nftables.
+    """
 
     def __init__(self, changes: LinkChanges, route: rtnetlink.RouteSocket) -> None:
         self._changes = changes
@@ -75,16 +79,19 @@ class MeshNetlink:
         return {bridge: subnets.get(index, []) for bridge, index in indexes.items() if index is not None}
 
     def attached(self) -> frozenset[int]:
-        """Returns the VNIs of the cluster's networks that have a device here."""
+        """Returns the VNIs of the cluster's networks that have a VXLAN device on this host."""
         links = tunnel_links(self._route).values()
         return frozenset(link.params.vni for link in links if is_vxlan_device(link.name))
 
     def read_state(self) -> KernelMesh:
-        """Returns everything of the mesh, and the settings of the devices that it uses."""
+        """Returns the mesh as it is in the kernel: its devices, routing rules, routes and XFRM policies, and the
+        settings of the devices that it uses.
+        """
         links = tunnel_links(self._route)
         clear, encrypted = (self.read_device(links.get(name)) for name in DEVICES)
         rules = our_rules(self._route)
-        # Policies exist only beside this rule. Asking for them would load a kernel module on every host.
+        # XFRM policies exist only together with the blackhole rule. Always asking for them would load a kernel
+        # module on every host.
         has_policies = any(rule.priority == BLACKHOLE_PRIORITY for rule in rules)
         return KernelMesh(
             link=clear.link,
@@ -99,7 +106,9 @@ class MeshNetlink:
         )
 
     def read_device(self, link: VxlanLink | None) -> MeshDeviceState:
-        """Returns a device with its addresses and entries."""
+        """Returns the state of a VXLAN device: its addresses, FDB entries and neighbour entries. The state is
+        empty if ``link`` is None.
+        """
         if link is None:
             return MeshDeviceState()
         held = self._route.held_addresses(socket.AF_INET)
@@ -109,11 +118,11 @@ class MeshNetlink:
         )
 
     def settings(self) -> dict[tuple[str, str], str]:
-        """Returns the settings of the devices that the mesh uses."""
+        """Returns the current values of the sysctl settings that the mesh depends on, by device and name."""
         return dict(_settings())
 
     def indexes(self) -> dict[str, int]:
-        """Returns the index of each device of the mesh that exists."""
+        """Returns the interface index of each existing device of the mesh, by name."""
         return {name: index for name in DEVICES if (index := index_of(name))}
 
     def addresses(self) -> set[str]:
@@ -121,8 +130,9 @@ class MeshNetlink:
         return self._route.addresses()
 
     def apply(self, ops: Sequence[MeshOp]) -> None:
-        """Carries out a plan in its order; successive entries go in batches, and so do successive routes and
-        rules."""
+        """Applies ``ops`` to the kernel in their order. Successive FDB and neighbour entries are sent as a batch,
+        and so are successive routes and rules.
+        """
         for kind, group in itertools.groupby(ops, _batch):
             batch = list(group)
             if kind == "routing":
@@ -148,6 +158,7 @@ class MeshNetlink:
 
 
 def _batch(op: MeshOp) -> str:
+    """Returns the kind of batch in which an operation is sent, or an empty string if it is applied alone."""
     if isinstance(op, _ROUTING):
         return "routing"
     return "entries" if isinstance(op, _ENTRIES) else ""

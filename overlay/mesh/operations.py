@@ -35,8 +35,12 @@ from pyswarm.overlay.types.network import (
 
 
 def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the operations before the table of nftables is changed, and those after: a route exists before
-    packets are forwarded to it, and is removed when none are any more."""
+    """Returns the operations that turn the kernel's state ``have`` into ``want``, as two lists: those to apply
+    before the mesh's nftables table is changed, and those to apply afterwards.
+
+    This order ensures that a route exists before packets are forwarded to it, and is removed only when no new
+    connection uses it.
+    """
     before: list[MeshOp] = [DelPolicy(policy) for policy in sorted(have.policies - want.policies)]
     last: list[MeshOp] = []
     fresh = set()
@@ -58,7 +62,9 @@ def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[
 
 
 def only_tasks_differ(one: Mesh, other: Mesh) -> bool:
-    """Whether both have the same hosts and networks, so that `plan_tasks` leads from one to the other."""
+    """Returns whether two desired states differ at most in routes, the mesh's table, published ports and proxy
+    routes. Then they have the same hosts and networks, and `plan_tasks` can compute the change.
+    """
     return _without_tasks(one) == _without_tasks(other)
 
 
@@ -69,12 +75,20 @@ def _without_tasks(mesh: Mesh) -> Mesh:
 def plan_tasks(
     want: Mesh, known: Mesh, settings: Mapping[tuple[str, str], str]
 ) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the same as `plan_mesh` when ``known`` is in place and only tasks have changed."""
+    """Returns the changes of routes and settings that lead from the applied state ``known`` to ``want``, when only
+    tasks have changed.
+
+    As in `plan_mesh`, the first list is applied before the mesh's nftables table is changed, and the second
+    afterwards.
+    """
     before, after = _plan_routes(want.routes, known.routes)
     return [*before, *_plan_settings(want, settings)], after
 
 
 def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tuple[list[MeshOp], list[MeshOp]]:
+    """Returns the operations that add or replace routes, and the operations that delete the unwanted routes which
+    are not replaced.
+    """
     new = want - have
     replaced = {route.key for route in new}
     return [PutRoute(route) for route in new], [DelRoute(r) for r in have - want if r.key not in replaced]
@@ -83,7 +97,9 @@ def _plan_routes(want: frozenset[MeshRoute], have: frozenset[MeshRoute]) -> tupl
 def plan_device(
     name: str, want: MeshDevice, have: MeshDeviceState, transport: Transport
 ) -> tuple[list[MeshOp], list[MeshOp]]:
-    """Returns the operations on a device and its entries, before and after."""
+    """Returns the operations that bring one VXLAN device, its address, and its FDB and neighbour entries to the
+    desired state. The first list creates and updates. The second list removes, and is to be applied later.
+    """
     link = want.link
     if link is None:
         return [], [] if have.link is None else [DeleteLink(name)]
@@ -106,11 +122,11 @@ def _devices(want: Mesh) -> set[str]:
 
 
 def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[MeshOp]:
-    """Returns the changes of settings.
+    """Returns the operations that set the sysctl settings which differ from what the mesh needs.
 
-    Packets arrive on the mesh's device although the route to their sender leads elsewhere, by design. The reverse
-    path filter would drop them, so it is set to consider marks there, and to 2 (loose), which outweighs a
-    host-wide 1 (strict). The setting of the egress bridges makes 127.0.0.1:port work.
+    By design, packets arrive on the mesh's device although the route to their sender leads elsewhere. The reverse
+    path filter would drop them, so on that device it is set to consider marks, and to 2 (loose), which outweighs a
+    host-wide 1 (strict). ``route_localnet`` makes published ports answer at 127.0.0.1.
     """
     local = "1" if want.table is not None else "0"
     bridges = {device for device, _ in have if device in names.EGRESS_BRIDGES}
@@ -127,9 +143,12 @@ def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[Mesh
 
 
 def _forwarding(bridges: set[str], want: Mesh, have: Mapping[tuple[str, str], str]) -> dict[tuple[str, str], str]:
-    """Returns the settings that let the host forward packets for tasks; otherwise no task reaches the outside, and
-    no published port a task. If the host's owner has allowed forwarding for some devices only, with ours among
-    them, that stays. A host that leaves the swarm keeps its settings, as its engine needs them."""
+    """Returns the sysctl settings that let the host forward packets for tasks. Without them, tasks have no egress
+    and published ports reach no task.
+
+    If the admin has enabled forwarding for some devices only, with one of ours among them, it is enabled for our
+    devices and not host-wide. A host that leaves the swarm keeps these settings, as its engine needs them.
+    """
     ours = bridges | (_devices(want) if want.table is not None else set())
     passes = any(have.get((device, "forwarding")) == "1" for device in ours)
     if passes or have.get(names.FORWARDING) == "1":

@@ -1,16 +1,19 @@
-"""Computes this host's part of the mesh from the cluster's state. Pure, and without memory, as
-`overlay.forwarding.plan`.
+"""Computes this host's part of the routing mesh from the cluster's state. Pure, and like `overlay.forwarding.plan`
+it keeps nothing between calls that affects the result.
 
-The host at which a connection to a published port arrives forwards it (DNAT) to a ready task and marks it. The
-mark chooses its route: through the mesh's device, or straight to a local task. On the task's host, the mark says
-which host the connection came from, and replies are routed back to that one whatever the client's address is. So
-the task sees the client's address, and the entry host undoes the change of destination.
+The rules:
 
-Between hosts, packets carry the task's address on the network. The task's host forwards them to its address on the
-egress bridge, through which its replies leave. A server that does not choose the source address of its answers, as
-many do over UDP, then answers from the address it was asked at.
-
-A task on an encrypted network, and any task of an encrypted swarm, is reached through the encrypted device only.
+- The entry host, at which a connection to a published port arrives, forwards it (DNAT) to a ready task and marks
+  it. The mark chooses the route: through the mesh's device, or straight to a local task.
+- On the task's host, the mark names the entry host, and replies are routed back there whatever the client's
+  address is. So the task sees the client's address, and the entry host undoes the DNAT.
+- Between hosts, packets carry the task's address on its overlay network. The task's host forwards them to the
+  task's address on the egress bridge, through which its replies leave. A server that does not choose the source
+  address of its answers, as is common over UDP, then answers from the address at which it was asked.
+- A task on an encrypted network, and any task of an encrypted swarm, is reached through the encrypted device only.
+- During an update, a task keeps the target ports that it was created with.
+- If two hosts have one mesh index, two tasks one address, or two services one port, a fixed order decides between
+  them, so that the hosts agree.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -52,15 +55,19 @@ from pyswarm.overlay.types.network import (
 
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
-#: The other hosts on a device: their number -> (node, destination).
+#: The other hosts on one device: mesh index -> (node ID, address to which the tunnel sends that host's packets).
 _Peers = Mapping[int, tuple[str, str]]
 
 
 class MeshHost(msgspec.Struct, frozen=True):
-    """What the plan needs to know of this host. ``egress_addrs`` has the address of each local task on the egress
-    bridge, by its id. ``egress_subnets`` are those of the egress bridges. ``attached`` has the VNIs of the
-    networks that have a device here, or are about to. ``encrypted`` is None if the host cannot encrypt.
-    ``has_timeouts``: its kernel can give flows timeouts of their own."""
+    """The facts about this host that the mesh's plan needs besides the cluster's state.
+
+    - ``egress_addrs`` maps the ID of each local task to its address on the egress bridge.
+    - ``egress_subnets`` are the subnets of the egress bridges.
+    - ``attached`` has the VNIs of the networks that have a device here, or are about to get one.
+    - ``encrypted`` is the encrypted transport, or None if the host cannot encrypt.
+    - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
+    """
 
     node_id: str
     underlay: Underlay
@@ -73,8 +80,11 @@ class MeshHost(msgspec.Struct, frozen=True):
 
 
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
-    """Returns the desired state of this host. While no service has a published port or a domain, that is the
-    guard, and the routes to the other hosts, which are needed for probing them."""
+    """Returns the desired state of the routing mesh on this host.
+
+    While nothing needs the mesh's nftables table, the result has the guard's table, and the devices and routes
+    that are needed to probe the other hosts.
+    """
     data_path_addrs = [node.underlay_addr for node in state.nodes.values()]
     advertised = [node.advertise_addr for node in state.nodes.values() if node.advertise_addr]
     networks = {n.vni: n.internal is True for n in sorted(state.networks.values(), key=lambda n: n.vni)}
@@ -94,10 +104,14 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
 
 
 def _valid_hosts(addrs: Iterable[str]) -> list[str]:
+    """Returns the valid host addresses among ``addrs``, normalized, sorted and without duplicates."""
     return sorted({host for addr in addrs if (host := normal_host(addr, "")) is not None})
 
 
 def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
+    """Returns the desired mesh except for the guard: devices, routing rules, routes, XFRM policies, the mesh's
+    nftables table and the proxy's routes. ``members`` are the addresses of the cluster's hosts.
+    """
     node_id = here.node_id
     services = {s.service_id: s for s in state.services.values() if s.uses_mesh and s.mesh_network_id}
     transports = _transports(state, here)
@@ -106,7 +120,7 @@ def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     proxied = [service for service in services.values() if service.domains]
     # The tasks of a removed service still finish their requests.
     has_proxy = bool(proxied) or any(each.http_port for each in state.endpoints.values())
-    # With encryption also after the last domain, as connections of the proxy may outlast it.
+    # With encryption, the proxy's rules stay after the last domain is gone, as its connections may last longer.
     if has_proxy or names.ENCRYPTED_DEVICE in transports:
         between = msgspec.structs.replace(between, rules=PROXY_RULES)
     secret = _encrypted_tasks(state, node_id)
@@ -171,7 +185,9 @@ def _is_swarm_encrypted(state: OverlayState, node_id: str) -> bool:
 
 
 def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
-    """Returns the devices that this host needs, with the transport of each; none without a number of its own."""
+    """Returns the mesh devices that this host needs, each with its transport. Returns none while the host has no
+    mesh index.
+    """
     own = state.nodes.get(here.node_id)
     if own is None or not own.mesh_index:
         return {}
@@ -194,7 +210,9 @@ def _encrypted_tasks(state: OverlayState, node_id: str) -> set[str]:
 def _policies(
     state: OverlayState, endpoints: Iterable[EndpointEntry], egress_subnets: Iterable[str]
 ) -> frozenset[BlockPolicy]:
-    """Returns the policies for every subnet on which the containers of ``endpoints`` have an address."""
+    """Returns the XFRM policies that block unmarked packets from and to the subnets of ``endpoints`` and of the
+    egress bridges. Returns none if no endpoint is on a known network.
+    """
     subnets = {state.networks[e.network_id].subnet for e in endpoints if e.network_id in state.networks}
     blocked = _disjoint([*subnets, *egress_subnets]) if subnets else []
     return frozenset(BlockPolicy(subnet, outbound) for subnet in blocked for outbound in (False, True))
@@ -203,7 +221,9 @@ def _policies(
 def _between_hosts(
     state: OverlayState, here: MeshHost, transports: Mapping[str, Transport], peers: Mapping[str, _Peers]
 ) -> Mesh:
-    """Returns the devices and the routes to the other hosts."""
+    """Returns the part of the mesh that connects this host to the other hosts: its devices with their FDB and
+    neighbour entries, and a route to each host.
+    """
     devices = dict.fromkeys(names.DEVICES, MeshDevice())
     routes = []
     for name, transport in transports.items():
@@ -221,13 +241,14 @@ def _between_hosts(
 
 
 def probe_device(state: OverlayState, node_id: str) -> str:
-    """Returns the device through which this host reaches all others."""
+    """Returns the name of the mesh device through which this host probes all other hosts."""
     return names.ENCRYPTED_DEVICE if _is_swarm_encrypted(state, node_id) else names.DEVICE
 
 
 def probe_addrs(state: OverlayState, node_id: str) -> dict[str, str]:
-    """Returns the other hosts with the address of each on `probe_device`; empty for one that has none, or if this
-    host has none."""
+    """Returns the address at which each other host is probed through `probe_device`, by node ID. The address is
+    empty if the other host or this host has no mesh index.
+    """
     own = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
     device = probe_device(state, node_id)
     return {
@@ -240,14 +261,17 @@ def probe_addrs(state: OverlayState, node_id: str) -> dict[str, str]:
 
 
 def _disjoint(subnets: Iterable[str]) -> list[str]:
-    """Merges the subnets so that each address is in only one of them, as nftables requires."""
+    """Returns the IPv4 subnets among ``subnets``, sorted and merged so that they do not overlap, as nftables
+    requires.
+    """
     parsed = [IPv4Network(subnet, strict=False) for subnet in subnets if subnet and ":" not in subnet]
     return [str(subnet) for subnet in sorted(collapse_addresses(parsed))]
 
 
 def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
-    """Returns the other hosts that a transport reaches. Two hosts with one number must not happen; if they do,
-    every host chooses the same one."""
+    """Returns the other hosts that a transport reaches, by mesh index. Two hosts should never have the same index;
+    if they do, the lower node ID wins, so that the hosts agree.
+    """
     peers: dict[int, tuple[str, str]] = {}
     hosts = transport.peers(state.nodes.values(), here.node_id, here.underlay.addr)
     for node_id, host in sorted(hosts.items()):
@@ -260,8 +284,9 @@ def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
 
 
 class _Holder(NamedTuple):
-    """The task that has an address, and the published ports that are forwarded to it, with the task's own
-    targets."""
+    """The task that has a certain overlay address, and the published ports that are forwarded to it. The ports
+    have the target ports on which this task listens.
+    """
 
     task: EndpointEntry
     ports: tuple[PublishedPort, ...]
@@ -270,8 +295,9 @@ class _Holder(NamedTuple):
 def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> tuple[PublishedPort, ...]:
     """Returns the published ports that are forwarded to a task at this endpoint.
 
-    An update changes the service before its tasks. Those that it has not replaced yet, or never will because it
-    failed, still listen on their old ports, and are reached on the network on which these were published.
+    An update changes the service before its tasks. Tasks that the update has not replaced yet, or never will
+    because it failed, still listen on their old ports, and are reached on the network on which those ports were
+    published.
     """
     service = services.get(endpoint.service_id)
     if service is None or endpoint.ports is msgspec.UNSET:
@@ -279,10 +305,14 @@ def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> 
     return _as_made(service.ports, endpoint.ports)
 
 
-@lru_cache(maxsize=1 << 10)  # the same for most tasks of a service
+@lru_cache(maxsize=1 << 10)  # Most tasks of a service have the same ports.
 def _as_made(now: tuple[PublishedPort, ...], made: tuple[PublishedPort, ...]) -> tuple[PublishedPort, ...]:
-    """Returns those ports that a service has ``now`` and that a task ``made`` with others can serve. One that it
-    was made with keeps its target; a new one is forwarded only if the task is known to listen on its target."""
+    """Returns the currently published ports of a service that one of its tasks can serve, given the ports that the
+    task was created with.
+
+    A port that the task was created with keeps its old target port. A newly published port is included only if the
+    task is known to listen on its target port.
+    """
     known = {(port.protocol, port.published): port for port in made}
     listening = {(port.protocol, port.target) for port in made}
     served = (known.get((port.protocol, port.published), port) for port in now)
@@ -292,9 +322,12 @@ def _as_made(now: tuple[PublishedPort, ...], made: tuple[PublishedPort, ...]) ->
 def _holders(
     state: OverlayState, services: Mapping[str, ServiceEntry], reachable: Callable[[EndpointEntry], bool]
 ) -> dict[str, _Holder]:
-    """Returns whose task has each address, among those that can be reached. Two tasks with one address must not
-    happen; if they do, a ready one wins, as in the network itself, and among equals every host chooses the same
-    one."""
+    """Returns the tasks to which published ports or the proxy forward, by IPv4 address on their network. Tasks
+    that are not ``reachable`` are left out.
+
+    Two tasks should never have the same address. If they do, a ready task wins, as in the network itself, and then
+    the higher ID, so that the hosts agree.
+    """
     holders: dict[str, _Holder] = {}
     for endpoint in state.endpoints.values():
         ports = _ports_of(endpoint, services)
@@ -312,8 +345,11 @@ def _holders(
 def _publications(
     services: dict[str, ServiceEntry], holders: dict[str, _Holder], local: dict[str, str]
 ) -> tuple[Publication, ...]:
-    """Returns one publication for each published port. Two services with one port must not happen; if they do, the
-    first by id has it."""
+    """Returns one publication for each published TCP or UDP port, with the tasks behind the port. A local task
+    without an address on the egress bridge is left out.
+
+    Two services should never publish the same port; if they do, the service with the lower ID gets it.
+    """
     backends: dict[tuple[str, str, int], list[MeshBackend]] = {}
     for addr, (task, ports) in sorted(holders.items()):
         egress_addr = local.get(addr, "")
@@ -337,9 +373,12 @@ def _publications(
 
 
 def _rules(peers: Iterable[int]) -> frozenset[MeshRule]:
-    """Returns the routing rules. Packets from the mesh are routed like any other. Of the rest, those for a task
-    get the route to it, and those without a host's number leave after three rules, however many hosts there
-    are."""
+    """Returns the routing rules that route packets by their mark, given the mesh indexes of the other hosts.
+
+    Packets that arrive on the mesh's device skip these rules. Packets for a task use the table of routes to tasks,
+    and replies use the table of their entry host. Packets without a host's mark leave after three rules, however
+    many hosts there are.
+    """
     end = names.END_PRIORITY
     return frozenset(
         (
@@ -362,9 +401,13 @@ def _rules(peers: Iterable[int]) -> frozenset[MeshRule]:
 
 
 def _encryption_rules(peers: Iterable[int], *, only: bool) -> frozenset[MeshRule]:
-    """Returns the further rules of a host with encryption. A packet whose encrypted route is missing is dropped,
-    as the next route would take it out in clear. If that device is the ``only`` one, it also carries the replies
-    of connections that began before the swarm was encrypted."""
+    """Returns the additional routing rules of a host with encryption, given the mesh indexes of the hosts on the
+    encrypted device.
+
+    A packet whose encrypted route is missing is dropped, as the next route would send it unencrypted. If the
+    encrypted device is the ``only`` device, it also carries the replies of connections that began before the swarm
+    was encrypted.
+    """
     end, bit = names.END_PRIORITY, 0 if only else names.ENCRYPTED_MARK
     back = (
         MeshRule(
@@ -389,9 +432,13 @@ def _encryption_rules(peers: Iterable[int], *, only: bool) -> frozenset[MeshRule
 
 
 def _routes(peers: Mapping[str, _Peers], remote: Mapping[str, tuple[str, int]]) -> frozenset[MeshRoute]:
-    """``remote`` has the device and the host's number for each task elsewhere. Packets to and from an encrypted
-    one that have lost their mark meet a blackhole."""
-    # Hosts are few, tasks many.
+    """Returns the routes back to each entry host, the routes to the tasks on other hosts, and a blackhole route
+    for each encrypted task among them.
+
+    ``remote`` maps the address of each task on another host to the device and that host's mesh index. The
+    blackholes stop packets to and from an encrypted task that have lost their mark.
+    """
+    # Each host's address is computed once, as there are many more tasks than hosts.
     vias = {(device, index): names.mesh_addr(index, device) for device, on in peers.items() for index in on}
     back = (
         MeshRoute(names.origin_table(index, device), _ANYWHERE, via=via, device=device)

@@ -1,8 +1,8 @@
 """Reads and changes the XFRM policies that stop unmarked packets of encrypted tasks, over raw netlink.
 
-They hold when all firewall rules are flushed. A routing rule would too, but the reverse path filter consults it
-for packets in the other direction, without their mark, and would drop those. No IPsec is involved. Ours are
-recognized by their priority and mark.
+The policies still apply when all firewall rules are flushed. A routing rule would too, but the reverse path filter
+consults routing rules for packets in the other direction, without their mark, and would drop those packets. No
+IPsec is involved. Our policies are recognized by their priority and mark.
 """
 
 import ipaddress
@@ -27,7 +27,7 @@ _NO_LIMITS = b"\xff" * 32
 
 
 def our_policies() -> frozenset[BlockPolicy]:
-    """Returns every policy of ours. Raises OSError."""
+    """Returns the blocking XFRM policies that pyswarm has installed in the kernel. Raises OSError."""
     with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
         listed = sock.dump(_GET_POLICY, _NEW_POLICY, b"")
     found = set()
@@ -42,7 +42,9 @@ def our_policies() -> frozenset[BlockPolicy]:
 
 
 def change_policies(ops: Sequence[PutPolicy | DelPolicy]) -> None:
-    """Carries out ``ops``. Raises OverlayError or OSError."""
+    """Adds and deletes XFRM policies in the kernel, as ``ops`` say. Deleting a policy that is already gone is no
+    error. Raises OverlayError or OSError.
+    """
     with rtnetlink.RouteSocket(socket.NETLINK_XFRM) as sock:
         refused = sock.send([_message(op) for op in ops])
     for at, code in refused:

@@ -1,7 +1,8 @@
-"""How this host's proxy reaches tasks. Pure.
+"""Computes the routes by which this host's HTTPS proxy reaches tasks. Pure.
 
-It connects to a local task at its address on the egress bridge. To any other it connects from this host's address
-in the mesh, which selects the routes that published ports use. No port of the host is involved.
+The proxy connects to a local task at the task's address on the egress bridge. It connects to a task on another
+host from this host's address in the mesh, which selects the routes that published ports use. No port of the host
+is involved.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,7 +29,9 @@ PROXY_RULES: Final = frozenset(
 
 
 class _Reached(NamedTuple):
-    """A task, and the port for each domain that names one."""
+    """A task that the proxy can reach. ``ports`` has the task's port for each domain that specifies a port of its
+    own.
+    """
 
     server: ProxyServer
     ports: Mapping[str, int]
@@ -40,9 +43,13 @@ def proxy_routes(
     egress_addrs: Mapping[str, str],
     source_addrs: Mapping[str, str],
 ) -> tuple[ProxyRoute, ...]:
-    """Returns the routes of each service with domains. The keys of all mappings are addresses of tasks:
-    ``egress_addrs`` has the local ones, with an empty value if no container runs, and ``source_addrs`` the
-    others."""
+    """Returns the proxy's routes for ``services``, which have domains. Tasks of any other service get a route
+    without domains, so that they can finish their requests.
+
+    The keys of all mappings are the tasks' overlay addresses. ``egress_addrs`` has each local task's address on
+    the egress bridge, which is empty if its container does not run. ``source_addrs`` has, for each task on another
+    host, the address from which the proxy connects.
+    """
     reached: dict[str, list[_Reached]] = {}
     for addr, task in tasks.items():
         if task.http_port and (to := egress_addrs.get(addr, addr)):
@@ -57,7 +64,7 @@ def proxy_routes(
             service, sorted(reached.pop(service.service_id, []), key=lambda each: each.server.task_id)
         )
     ]
-    # The proxy cuts off the requests of a task that no route has.
+    # The proxy would cut off the requests of a task that is in no route.
     for service_id, left in sorted(reached.items()):
         servers = sorted((replace(each.server, ready=False) for each in left), key=lambda each: each.task_id)
         routes.append(ProxyRoute(service_id, service_id, (), tuple(servers), scaled_to_zero=True))
@@ -65,6 +72,9 @@ def proxy_routes(
 
 
 def _routes(service: ServiceEntry, tasks: list[_Reached]) -> Iterator[ProxyRoute]:
+    """Yields the proxy's routes for one service: one for the domains on its default port, one for each domain with
+    a port of its own, and one for the domains that redirect.
+    """
     domains, options = service.domains or (), service.domain_options or DomainOptions()
     servers = [task.server for task in tasks]
     # A sticky client must reach its task through any host.

@@ -1,5 +1,8 @@
-"""One pass over this host's part of the mesh: reads the kernel, plans, and applies the changes. Runs in a worker
-thread. It remembers what was applied, to tell repairs from changes of the desired state."""
+"""Reconciles this host's part of the routing mesh: each pass reads the kernel, plans, and applies the changes.
+
+Passes run in a worker thread. The reconciler remembers what it has applied, to tell repairs from changes of the
+desired state.
+"""
 
 import contextlib
 from collections.abc import Callable, Mapping
@@ -35,17 +38,22 @@ log = get_logger("overlay")
 
 
 class MeshOutcome(msgspec.Struct):
-    """The result of a pass. ``repairs``: how many of the changes undid outside changes."""
+    """The result of one reconciliation pass over the mesh.
+
+    ``operations`` counts the changes made in the kernel. ``repairs`` counts the repairs of changes by other
+    programs, and ``repaired`` describes them.
+    """
 
     operations: int = 0
     repairs: int = 0
     repaired: list[Finding] = []
-    compared: int = 0  # entries, rules, routes and the content of tables
+    compared: int = 0  # The number of entries, rules, routes and table elements in the desired state.
 
 
 class SeenHost(msgspec.Struct, frozen=True):
-    """What the desired state depends on in this kernel. ``egress`` has the subnets of each egress bridge, and
-    ``attached`` the VNIs of the networks that have a device here."""
+    """The facts read from this host's kernel on which the desired mesh depends. ``egress`` has the subnets of each
+    egress bridge, and ``attached`` the VNIs of the networks that have a device here.
+    """
 
     underlay: Underlay
     egress: dict[str, list[str]]
@@ -53,29 +61,32 @@ class SeenHost(msgspec.Struct, frozen=True):
 
 
 class MeshReconciler:
-    """Compares and repairs. Not thread-safe: one thread at a time."""
+    """Brings the routing mesh in this host's kernel to the state that the cluster wants, and repairs changes made
+    by other programs. Not thread-safe.
+    """
 
     def __init__(self, node_id: str, underlay_addr: str, transports: Callable[[], Transports]) -> None:
         self._node_id = node_id
         self._underlay_addr = underlay_addr
         self._transports = transports
         self._applied: Mesh | None = None  # None: not known
-        self._seen: SeenHost | None = None  # at the last look
+        self._seen: SeenHost | None = None  # as of the last `_inspect`
         self._table = TableReconciler(names.NFT_TABLE)
         self._guard = TableReconciler(names.GUARD_TABLE)
         self._allow = TableReconciler(names.ALLOW_TABLE, allow.FAMILY)
-        #: What is in place in that table; None if that is not known.
+        #: The port restrictions that are applied in the table of allowlists; None if that is not known.
         self.restricted: frozenset[RestrictedPort] | None = None
         self._masquerade = Masquerade()
-        #: The caller runs its searches, and then another pass, which removes the routes that have waited.
+        #: The queued searches for stale flows. The caller runs them, and then another pass, which removes the
+        #: routes that were kept for those flows.
         self.flows = StaleFlows()
         self._indexes: dict[str, int] = {}
-        #: What an earlier process left for tasks that still run: address on the network -> address on the egress
-        #: bridge.
+        #: The egress addresses that an earlier daemon process left in the mesh's table, for tasks that may still
+        #: run: address on the network -> address on the egress bridge.
         self._adopted: dict[str, str] | None = None
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address; device and guard follow in the next pass."""
+        """Sets this host's new underlay address. The next pass updates the mesh's devices and the guard."""
         self._underlay_addr = underlay_addr
         self._seen = None
 
@@ -87,12 +98,18 @@ class MeshReconciler:
         *,
         compare: bool = True,
     ) -> MeshOutcome:
-        """Brings this host's part to the cluster's state. ``egress_addrs`` has the address of each local task on
-        the egress bridge; empty for one that has ended. ``guarded`` has the VNIs of networks that are about to
-        have a device here. Without ``compare`` it does not look at what is in place if only tasks have changed.
-        Raises OverlayError; another pass continues then."""
+        """Runs one pass that brings this host's mesh and port allowlists to the cluster's ``state``.
+
+        ``egress_addrs`` has the address of each local task on the egress bridge, which is empty for a task that
+        has ended. ``guarded`` has the VNIs of networks that are about to get a device here. If ``compare`` is
+        false and only tasks have changed, the pass applies the difference without comparing the mesh with the
+        kernel.
+
+        Raises OverlayError; the next pass then continues the work.
+        """
         wanted, known = allow.restricted_ports(state, self._node_id), self.restricted or frozenset()
-        # A port is restricted before it is published, and until it no longer is.
+        # A port's allowlist is applied before the port is published, and removed only after the port is
+        # unpublished.
         kept = {(port.protocol, port.port) for port in wanted}
         ending = {port for port in known if (port.protocol, port.port) not in kept}
         repaired = self._restrict(wanted | ending, compare=compare)
@@ -103,7 +120,9 @@ class MeshReconciler:
         return outcome
 
     def _restrict(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
-        """Returns the outside changes that it has undone."""
+        """Applies the allowlists of ``ports`` to their nftables table. Returns the changes by other programs that
+        this has repaired.
+        """
         if ports == self.restricted and not (compare and ports):
             return []
         self.restricted = None
@@ -114,6 +133,9 @@ class MeshReconciler:
     def _run(
         self, state: OverlayState, egress_addrs: Mapping[str, str], guarded: frozenset[int], *, compare: bool
     ) -> MeshOutcome:
+        """Plans and applies the mesh itself, without the allowlists. Also replaces missing masquerade rules of the
+        engine.
+        """
         if self._adopted is None:
             self._adopted = _applied_egress_addrs()
         known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
@@ -135,7 +157,7 @@ class MeshReconciler:
             outcome = followed or self._bring(want)
         except OverlayError:
             if want.encrypted.link is not None and index_of(names.ENCRYPTED_DEVICE) is None:
-                # The guard and the clear tasks must not depend on the tunnel.
+                # The guard and the unencrypted tasks must not depend on the encrypted tunnel.
                 self._bring(desired_mesh(state, msgspec.structs.replace(here, encrypted=None)))
             raise
         # A new cluster state does not change the engine's rules.
@@ -146,7 +168,9 @@ class MeshReconciler:
         return outcome
 
     def _inspect(self, *, compare: bool) -> SeenHost:
-        """Looks at this host again to compare, or when the engine had not given a new bridge its address yet."""
+        """Returns this host's underlay, egress subnets and attached networks. They are cached, and read from the
+        kernel again if ``compare`` is true or an egress bridge had no address yet.
+        """
         if compare or self._seen is None or not all(self._seen.egress.values()):
             with netlink(MeshNetlink) as kernel:
                 underlay = kernel.underlay(self._underlay_addr)
@@ -154,13 +178,19 @@ class MeshReconciler:
         return self._seen
 
     def remove(self) -> bool:
-        """Removes the whole mesh, also what an earlier process made. Returns whether there was anything."""
+        """Removes the whole mesh from the kernel, including what an earlier process created. Returns whether there
+        was anything to remove.
+        """
         self.restricted = None
         return self._bring(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
 
     def _follow(self, want: Mesh) -> MeshOutcome | None:
-        """Brings everything to ``want`` without comparing it with the kernel, which takes as long as there are
-        tasks. Returns None if not only tasks have changed, or if the kernel refuses something."""
+        """Applies only the difference between the last applied state and ``want``. This avoids the comparison with
+        the kernel, whose time grows with the number of tasks.
+
+        Returns None if a full pass is needed: the applied state is unknown, more than tasks have changed, or the
+        kernel refuses an operation.
+        """
         known = self._applied
         if known == want:
             return MeshOutcome(compared=_size(want))
@@ -179,6 +209,7 @@ class MeshReconciler:
         return None
 
     def _bring(self, want: Mesh) -> MeshOutcome:
+        """Reads the whole mesh from the kernel, compares it with ``want``, and applies the differences."""
         known = self._applied
         outcome = MeshOutcome()
         self._applied = None
@@ -216,8 +247,9 @@ class MeshReconciler:
         return outcome
 
     def _remove_unused(self, kernel: MeshNetlink, want: Mesh, ops: list[MeshOp]) -> tuple[list[MeshOp], Mesh]:
-        """Carries out the operations that follow the table's change, but keeps the routes that stale flows may
-        still use. Returns those that were carried out, and what is in place then."""
+        """Applies the operations that follow a change of the mesh's table, but keeps the routes that stale flows
+        may still use. Returns the applied operations, and the mesh that is then in the kernel.
+        """
         if want.table is None or any(isinstance(op, DeleteLink) for op in ops):
             self.flows.forget()  # no route works without its rules and its device
         held = self.flows.hold(op.route for op in ops if isinstance(op, DelRoute))
@@ -227,16 +259,18 @@ class MeshReconciler:
 
     @property
     def publications(self) -> tuple[Publication, ...]:
-        """The published ports that are in place."""
+        """The published ports that are applied in the kernel; empty if that is not known."""
         return self._applied.publications if self._applied is not None else ()
 
     @property
     def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
-        """What the proxy can reach with what is in place; None if that is not known."""
+        """The routes from the HTTPS proxy to tasks, according to the mesh that is applied in the kernel; None if
+        that is not known.
+        """
         return self._applied.proxy_routes if self._applied is not None else None
 
     def watched(self) -> dict[int, Entries]:
-        """Returns the entries that each device of the mesh shall have, by its index."""
+        """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""
         devices = () if self._applied is None else (self._applied, self._applied.encrypted)
         return {
             index: Entries(each.fdb, each.neighbours)
@@ -247,7 +281,9 @@ class MeshReconciler:
 
 @cache
 def _has_timeouts() -> bool:
-    """Whether the kernel has CONFIG_NF_CONNTRACK_TIMEOUT. Without it, it would refuse the mesh's whole table."""
+    """Returns whether the kernel supports ``ct timeout`` objects (CONFIG_NF_CONNTRACK_TIMEOUT), by creating one on
+    trial. A kernel without that support would refuse the mesh's whole table if it had such an object.
+    """
     table = "ip pyswarm_trial"
     with Nft() as nft:
         try:
@@ -259,6 +295,9 @@ def _has_timeouts() -> bool:
 
 
 def _applied_egress_addrs() -> dict[str, str]:
+    """Reads from the mesh's table in the kernel the egress address of each local task, by its overlay address.
+    Returns an empty dict if the table cannot be listed.
+    """
     with Nft() as nft, contextlib.suppress(OverlayError):
         listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
         pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]
@@ -267,12 +306,14 @@ def _applied_egress_addrs() -> dict[str, str]:
 
 
 def _is_of_new_bridge(op: MeshOp) -> bool:
-    """Whether the setting belongs to a bridge that the engine may have just made, so that it was not changed from
-    outside."""
+    """Returns whether the operation changes a setting of an egress bridge. That does not count as a repair, as the
+    engine may have just created the bridge.
+    """
     return isinstance(op, SetSetting) and op.device in names.EGRESS_BRIDGES
 
 
 def _size(mesh: Mesh) -> int:
+    """Returns the number of rules, routes, policies, device entries and set elements in a mesh."""
     tables = [table for table in (mesh.table, mesh.guard) if table is not None]
     held = sum(len(chain.rules) for table in tables for chain in table.chains.values())
     held += sum(len(named.elements) for table in tables for named in table.sets.values())

@@ -37,7 +37,9 @@ _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
 
 def our_rules(sock: rtnetlink.RouteSocket, protocol: int = ROUTE_PROTOCOL) -> tuple[MeshRule, ...]:
-    """Returns every rule of ours; one that exists twice is listed twice."""
+    """Returns the kernel's IPv4 routing rules that have the protocol number ``protocol``. A rule that exists twice
+    is listed twice.
+    """
     found = []
     for data in sock.dump(RTM_GETRULE, RTM_NEWRULE, _RULE.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, 0, 0)):
         if is_our_rule(data, protocol):
@@ -46,12 +48,16 @@ def our_rules(sock: rtnetlink.RouteSocket, protocol: int = ROUTE_PROTOCOL) -> tu
 
 
 def is_our_rule(data: bytes, protocol: int = ROUTE_PROTOCOL) -> bool:
-    """Whether the body of a rule's message has our protocol number."""
+    """Returns whether the body of a netlink message describes a routing rule with the protocol number
+    ``protocol``.
+    """
     return rtnetlink.parse_attrs(data, _RULE.size, len(data)).get(_FRA_PROTOCOL) == bytes([protocol])
 
 
 def is_our_route(data: bytes, protocol: int = ROUTE_PROTOCOL) -> bool:
-    """Whether the body of a route's message has our protocol number."""
+    """Returns whether the body of a netlink message describes an IPv4 route with the protocol number
+    ``protocol``.
+    """
     return len(data) > 5 and data[0] == socket.AF_INET and data[5] == protocol
 
 
@@ -76,7 +82,9 @@ def _rule(data: bytes) -> MeshRule:
 def our_routes(
     sock: rtnetlink.RouteSocket, indexes: Mapping[str, int], protocol: int = ROUTE_PROTOCOL
 ) -> tuple[MeshRoute, ...]:
-    """Returns every route of ours, through any device. ``indexes`` are those of the mesh's devices."""
+    """Returns the kernel's IPv4 routes that have the protocol number ``protocol``. ``indexes`` maps the names of
+    the mesh's devices to their interface indexes; a route through any other device gets the device ``?``.
+    """
     devices = {0: ""} | {index: name for name, index in indexes.items()}
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, protocol, 0, 0, 0)
     found = []
@@ -96,7 +104,9 @@ def our_routes(
 
 
 class PlainRoute(NamedTuple):
-    """A route of the host. ``device`` is its index, the first of several; 0 if the kernel names none."""
+    """An IPv4 route of the host that does not belong to the mesh. ``device`` is the interface index of its first
+    next hop, or 0 if the kernel names none.
+    """
 
     dst: IPv4Network
     device: int
@@ -104,7 +114,7 @@ class PlainRoute(NamedTuple):
 
 
 def unicast_routes(sock: rtnetlink.RouteSocket) -> Iterator[PlainRoute]:
-    """Yields every IPv4 unicast route in any table, except ours."""
+    """Yields every IPv4 unicast route in any routing table, except the mesh's routes."""
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, _UNICAST, 0)
     for data in sock.dump(RTM_GETROUTE, RTM_NEWROUTE, body):
         prefix, kind = data[1], data[7]
@@ -124,8 +134,11 @@ def change_routing(
     indexes: Mapping[str, int],
     protocol: int = ROUTE_PROTOCOL,
 ) -> None:
-    """Carries out ``ops``, given the ``indexes`` of the mesh's devices. If one is refused, the others are still
-    tried before that is reported. Raises OverlayError."""
+    """Adds and deletes routes and routing rules in the kernel, as ``ops`` say. ``indexes`` maps device names to
+    interface indexes.
+
+    Raises OverlayError if the kernel refuses an operation, but only after all operations were tried.
+    """
     refused = [
         (ops[at], code)
         for at, code in sock.send([_message(op, indexes, protocol) for op in ops])
@@ -138,6 +151,9 @@ def change_routing(
 
 
 def _tolerable(op: RoutingOp, code: int) -> bool:
+    """Returns whether the error ``code`` is harmless for ``op``: the rule to add already exists, or the rule or
+    route to delete is already gone.
+    """
     if isinstance(op, PutRule):
         return code == errno.EEXIST
     return isinstance(op, DelRule | DelRoute) and code in rtnetlink.GONE

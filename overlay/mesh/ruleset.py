@@ -1,8 +1,11 @@
-"""The mesh's table of nftables on one host. Pure.
+"""Builds the routing mesh's nftables table for one host. Pure.
 
 Every packet of the host passes most of these chains, frames between hosts included, and each expression and each
-chain takes time. So there are few chains, the first rule of a chain lets unrelated packets leave it where
-possible, and a rule begins with conditions that are cheap and rarely true.
+chain takes time. So:
+
+- There are few chains.
+- Where possible, the first rule of a chain lets unrelated packets leave it.
+- A rule begins with conditions that are cheap and rarely true.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,7 +20,7 @@ from pyswarm.overlay.types.network import EGRESS_DEVICE, RESOLVER_ADDR
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 from pyswarm.overlay.types.proxy import PROXY_UID
 
-#: IPv4 and TCP headers.
+#: The size of the IPv4 and TCP headers together.
 _HEADERS_BYTES = 40
 
 _ENTERED = f"ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x}"
@@ -26,19 +29,23 @@ _UNMARKED = f"ct mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0"
 _OPENING = "tcp flags & syn == syn"
 _PORT = "meta l4proto . th dport"
 _KEEP = 0xFFFFFFFF & ~names.MARK_MASK
-#: The resolver keeps its port 53, while a service may publish that of the host's other addresses.
+#: Matches packets to this host, except to the resolver's address. The resolver keeps its port 53, while a service
+#: may publish port 53 on the host's other addresses.
 _TO_HERE = f"ip daddr != {RESOLVER_ADDR} fib daddr type local"
-#: End the names of a port's maps; the second is for packets from containers on the egress bridge.
+#: The suffixes in the names of a port's maps of tasks. The second map is for packets from containers on the egress
+#: bridge.
 _TASKS, _INSIDE = "_tasks", "_tasks_inside"
-#: As nftables lists them.
+#: The protocols' numbers, which nftables lists in place of their names in the keys of a map of tasks.
 _PROTOCOL_NUMBERS = {"tcp": 6, "udp": 17}
-#: The protocol adds nothing, but nftables 1.1.7 swaps the bytes of a key that is a number alone.
+#: The expression that draws a random task number. The protocol adds no information, but nftables 1.1.7 swaps the
+#: bytes of a key that is a number alone.
 _DRAW = "meta l4proto . numgen random mod"
-#: There only while a port is without a ready task.
+#: The chain that refuses connections to ports without a ready task. It exists only while there is such a port.
 _REFUSE_IDLE = NftChain(
     (f"{_PORT} @idle ct direction original {_TO_HERE} goto refuse",), "filter hook input priority -10"
 )
-#: The kernel copies all other timeouts from the host's settings when it makes the object.
+#: The conntrack timeout for half-closed TCP connections. The kernel copies all other timeouts from the host's
+#: settings when it creates the object.
 TIMEOUTS = NftSet("ct timeout", f"protocol tcp ; l3proto ip ; policy = {{ close_wait : {HALF_CLOSED_TIMEOUT_S} }}")
 _SET_TIMEOUTS = (
     f'ct mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} != 0 ct timeout set "timeouts"',
@@ -48,9 +55,11 @@ _SET_TIMEOUTS = (
 
 
 class Encryption(NamedTuple):
-    """What a host's table needs to know if the swarm has anything encrypted. ``mtu`` is that of the encrypted
-    device. ``addrs`` are those of encrypted tasks: on their network if they have published ports, and on the
-    egress bridge if they run here."""
+    """The additional input for the mesh's nftables table if the swarm has anything encrypted.
+
+    ``mtu`` is the MTU of the encrypted device. ``addrs`` are the addresses of encrypted tasks: on their network if
+    the mesh forwards to them, and on the egress bridge if they run on this host.
+    """
 
     mtu: int
     addrs: Iterable[str]
@@ -68,10 +77,16 @@ def mesh_table(
     encryption: Encryption | None = None,
     has_timeouts: bool = False,
 ) -> NftTable:
-    """Returns the table. ``origins``: MAC in the mesh -> mark of connections from there. ``inside``: subnets to
-    whose clients tasks would reply directly. ``targets``: what may be reached through the mesh on this host
-    (address, protocol, port); ``egress_addrs`` maps their addresses to those on the egress bridge.
-    ``has_timeouts``: the kernel can give flows timeouts of their own."""
+    """Returns the nftables table that forwards connections to published ports to ready tasks, and marks them for
+    routing.
+
+    - ``origins`` maps each other host's MAC address in the mesh to the mark of connections from that host.
+    - ``members`` are the addresses of the cluster's hosts.
+    - ``inside`` has the subnets whose clients are masqueraded, as tasks would reply to them directly.
+    - ``targets`` has the address, protocol and port of everything on this host that may be reached through the
+      mesh. ``egress_addrs`` maps these addresses to the addresses on the egress bridge.
+    - ``has_timeouts`` says whether the kernel supports conntrack timeouts for single flows.
+    """
     served = [p for p in publications if p.ready]
     idle = [p for p in publications if not p.ready]
     sets = {
@@ -119,10 +134,12 @@ def _chain(publication: Publication) -> str:
 
 
 def _choices(publications: Iterable[Publication]) -> dict[str, NftSet]:
-    """Returns the maps from which each new connection gets its task, for any number of tasks by one lookup.
+    """Returns, by name, the nftables maps from which a new connection to a published port draws its task. That
+    takes one lookup for any number of tasks.
 
-    Packets from a container on the egress bridge have a map of their own where local tasks are ready. They go to
-    the task's address on the network, because a bridge does not send a packet out of the port it came from."""
+    A port with ready local tasks gets a second map, for packets from containers on the egress bridge. Such packets
+    go to the task's address on its network, because a bridge does not send a packet out of the port it came from.
+    """
     found = {}
     for p in publications:
         ready = p.ready
@@ -133,15 +150,20 @@ def _choices(publications: Iterable[Publication]) -> dict[str, NftSet]:
 
 
 def _choice(protocol: str, targets: Iterable[str]) -> NftSet:
+    """Returns an nftables map that numbers ``targets`` from 0. Each target is a task's ``address . port``."""
     numbers = {f"{_PROTOCOL_NUMBERS[protocol]} . {number}": target for number, target in enumerate(targets)}
-    # The rule that draws the number says how many there are.
+    # The modulus here only declares the key's type. The rule that draws the number has the real count of tasks.
     kind = f"typeof {_DRAW} 2 : ip daddr . {protocol} dport"
     return NftSet("map", kind, numbers, is_choice=True)
 
 
 def _to_ready_tasks(publication: Publication, choices: Mapping[str, NftSet]) -> tuple[str, ...]:
-    """Forwards to each ready task with the same probability. The packet gets the mark too, as the host's own
-    packets are routed again right after this, and may have no other route."""
+    """Returns the rules that mark a new connection to a published port and forward it to one of the ready tasks,
+    each with the same probability.
+
+    The packet gets the mark too, as the host's own packets are routed again right after these rules, and may have
+    no other route.
+    """
     protocol = f"meta l4proto {publication.protocol}"
     mark = protocol + "".join(
         f" {what} mark set {what} mark & {_KEEP:#x} | {names.ENTRY_MARK:#x}" for what in ("ct", "meta")
@@ -161,12 +183,16 @@ def _to_ready_tasks(publication: Publication, choices: Mapping[str, NftSet]) -> 
 
 
 def _clamp(mtu: int) -> str:
-    """Neither end of a connection knows the largest packet that fits between the hosts."""
+    """Returns the nftables statement that clamps a TCP connection's MSS to fit ``mtu``. Neither end of a
+    connection knows the largest packet that fits between the hosts.
+    """
     return f"tcp option maxseg size set {mtu - _HEADERS_BYTES}"
 
 
 def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, ...]]]:
-    """Returns the rules that come first and last in some of the fixed chains."""
+    """Returns the additional nftables rules of a host with encryption: for each affected chain, the rules to
+    prepend and the rules to append. ``mtu`` is the MTU of the encrypted device.
+    """
     clear, encrypted = f'"{names.DEVICE}"', f'"{names.ENCRYPTED_DEVICE}"'
     checked = f"meta mark & {names.ENTRY_MARK | names.ORIGIN_MARK:#x} == 0 meta mark set meta mark | "
     checked += f"{names.CHECKED_MARK:#x}"
@@ -178,7 +204,7 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
                 # If the kernel has forgotten a connection, replies would be taken for a new one to the outside.
                 f"{from_task} ct state invalid drop",
                 f"{from_task} ct state new tcp flags & syn == 0 drop",
-                # Lets them pass the policies of `overlay.mesh.policies`.
+                # The mark lets these packets pass the XFRM policies of `overlay.mesh.policies`.
                 f"ip saddr @inside {checked}",
                 f"ip daddr @inside {checked}",
             ),
@@ -199,6 +225,7 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
 
 
 def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
+    """Returns the chains of the mesh's table that do not depend on which ports are published, by name."""
     mesh = names.matching(devices)
     arrives, leaves, other = f"iifname {mesh}", f"oifname {mesh}", f"iifname != {mesh}"
     return {
@@ -229,11 +256,11 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
                 f"ct direction original {_ENTERED} meta mark set ct mark",
                 f"ct direction reply {_ENTERED} {_OPENING} {_clamp(mtu)}",
             ),
-            # After the DNAT, which sets the connection's mark.
+            # This chain runs after the DNAT, which sets the connection's mark.
             "filter hook prerouting priority -99",
         ),
-        # Before the DNAT. Messages of the host itself about a connection, such as that a packet is too large, are
-        # routed like its replies.
+        # This chain runs before the DNAT. The host's own ICMP messages about a connection, such as that a packet
+        # is too large, are routed like the connection's replies.
         "mark_out": NftChain(
             (
                 f"{_UNMARKED} accept",
@@ -260,7 +287,7 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
                 f"ct direction reply {_ENTERED} accept",
                 f"ct status dnat ct original ip daddr . {_PORT} @targets accept",
                 "meta l4proto icmp ct state related accept",
-                # For example, the task has just ended.
+                # A connection to anything else is refused, for example when its task has just ended.
                 "ct direction original goto refuse",
                 "drop",
             ),
@@ -268,8 +295,8 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
         ),
         "leave": NftChain(
             (
-                # If another host forwards a packet back to the host that sent it, that one would drop it as
-                # forged.
+                # Without masquerading, a packet could be forwarded back to the host that sent it, which would drop
+                # it as forged.
                 f"{leaves} ip saddr @members masquerade",
                 f"{_ENTERED} ip saddr @inside masquerade",
                 f"{leaves} fib saddr type local masquerade",

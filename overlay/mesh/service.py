@@ -1,4 +1,6 @@
-"""The mesh as the overlay's loop uses it: the addresses of this host's tasks, and one pass at a time."""
+"""Connects the overlay's event loop to the mesh's reconciler, and tracks the egress addresses of this host's
+tasks.
+"""
 
 from collections.abc import Awaitable, Callable
 
@@ -10,7 +12,9 @@ from pyswarm.overlay.types.proxy import ProxyRoute
 
 
 class MeshService:
-    """The mesh's reconciler, and the addresses at which it reaches this host's own tasks."""
+    """Runs the mesh's reconciliation passes in a worker thread on behalf of the event loop. It keeps the local
+    inputs of a pass: the addresses of this host's tasks on the egress bridge, and the networks to guard.
+    """
 
     def __init__(
         self, reconciler: MeshReconciler, in_thread: Callable[[Callable[[], MeshOutcome]], Awaitable[MeshOutcome]]
@@ -30,23 +34,29 @@ class MeshService:
         return known != egress_addr
 
     def forget(self, client_id: str) -> None:
-        """Has nothing forwarded to a container that has ended, even while the desired state still has it."""
+        """Records that a local container has ended, so that from the next pass on nothing is forwarded to it, even
+        while the cluster's state still lists it.
+        """
         self._egress_addrs[client_id] = ""
 
     def guard(self, vni: int) -> bool:
-        """Has frames of a network accepted from members only, from the next pass on: it is about to have a device
-        here. Returns whether that is new."""
+        """Adds a network that is about to get a device here to the guard, which from the next pass on accepts the
+        network's frames only from the cluster's hosts. Returns whether the VNI was newly added.
+        """
         known = vni in self._guarded
         self._guarded.add(vni)
         return not known
 
     def unguard(self, vni: int | None) -> None:
-        """Ends `guard` for a network that has no device here any more."""
+        """Undoes `guard` for a network that no longer has a device on this host."""
         self._guarded.discard(vni or 0)
 
     async def reconcile(self, state: OverlayState | None, *, compare: bool = True) -> MeshOutcome | None:
-        """Runs a pass that brings everything to ``state``; for ``compare`` see `MeshReconciler.run`. Returns None
-        before a state is known, and after `leave`. Raises OverlayError."""
+        """Runs a pass that brings this host's mesh to ``state``, and returns its outcome. For ``compare``, see
+        `MeshReconciler.run`.
+
+        Does nothing and returns None if ``state`` is None, and after `leave`. Raises OverlayError.
+        """
         if state is None or self._leaving or (reconciler := self._reconciler) is None:
             return None
         addrs, guarded = dict(self._egress_addrs), frozenset(self._guarded)
@@ -58,44 +68,47 @@ class MeshService:
 
     @property
     def has_stale_flows(self) -> bool:
-        """Whether passes have left flows for `forget_stale_flows`."""
+        """Whether searches for stale conntrack flows are queued for `forget_stale_flows`, or are still running."""
         return self._reconciler is not None and self._reconciler.flows.is_pending
 
     def forget_stale_flows(self) -> None:
-        """See `StaleFlows.forget`."""
+        """Runs the queued searches that delete stale flows from conntrack. Blocking. Raises OverlayError."""
         if (reconciler := self._reconciler) is not None:
             reconciler.flows.forget()
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address."""
+        """Sets this host's new underlay address, which the next pass applies."""
         if self._reconciler is not None:
             self._reconciler.move(underlay_addr)
 
     def leave(self) -> MeshReconciler | None:
-        """Ends the passes, and returns the reconciler, with which the caller removes everything; None after
-        `left`."""
+        """Prevents further passes because the host is leaving the swarm. Returns the reconciler, with which the
+        caller removes the mesh from the kernel, or None after `left`.
+        """
         self._leaving = True
         return self._reconciler
 
     def left(self) -> None:
-        """Notes that everything was removed."""
+        """Drops the reconciler. Call it after the mesh was removed from the kernel."""
         self._reconciler = None
 
     def restricts(self, task_id: str) -> bool:
-        """Whether the restrictions of a task's ports in mode ``host`` are in place."""
+        """Returns whether an allowlist for the task's ports in mode ``host`` is applied in the kernel."""
         ports = self._reconciler.restricted if self._reconciler is not None else None
         return any(port.task_id == task_id for port in ports or ())
 
     @property
     def publications(self) -> tuple[Publication, ...]:
-        """The published ports that are in place."""
+        """The published ports that are applied in the kernel."""
         return self._reconciler.publications if self._reconciler is not None else ()
 
     @property
     def proxy_routes(self) -> tuple[ProxyRoute, ...] | None:
-        """See `MeshReconciler.proxy_routes`."""
+        """The routes from the HTTPS proxy to tasks, according to the mesh that is applied in the kernel; None if
+        that is not known.
+        """
         return self._reconciler.proxy_routes if self._reconciler is not None else None
 
     def watched(self) -> dict[int, Entries]:
-        """Returns the entries that each device of the mesh shall have, by its index."""
+        """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""
         return self._reconciler.watched() if self._reconciler is not None else {}

@@ -1,10 +1,16 @@
-"""Finds the flows that the kernel has to forget after published ports have changed, so that their next packets are
-routed by the new rules. Pure.
+"""Decides which conntrack flows have to be deleted after published ports have changed, so that their next packets
+follow the new rules. Pure.
 
-The kernel forwards every packet of a flow like the first. TCP connections end by themselves, or with their task. A
-UDP client that keeps its source port has one flow for ever, even if its task is gone, or if the flow began before
-the port was forwarded at all. A search takes the kernel 10 ms and more, and each flow that it returns takes us
-20 microseconds. So flows are searched only when a port has lost a target, and only those to that target.
+The kernel forwards every packet of a flow like the first. A UDP client that keeps its source port has one flow for
+ever, even if its task is gone, or if the flow began before the port was forwarded at all. So:
+
+- A TCP flow is stale once its task is gone. Until then the connection may finish.
+- A UDP flow is stale as soon as its task gets no new connections.
+- A UDP flow that began before its port was forwarded is stale.
+- A flow from another host to a local task that is gone is stale, as the next task may get the address.
+
+A search takes the kernel 10 ms and more, and each flow that it returns takes us 20 microseconds. So flows are
+searched only after such a change, and where possible only the flows to the lost target.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -27,8 +33,12 @@ _Target = tuple[int, int, str, int]
 
 
 class FlowTargets(NamedTuple):
-    """Where flows may go. ``egress_addrs`` has the address of each local task on the egress bridge by that on its
-    network, ``udp_ports`` the UDP ports that have a ready task, and ``here`` the addresses of this host."""
+    """The destinations to which conntrack flows may validly lead, given one state of the mesh.
+
+    ``published`` has the targets of published ports, and ``proxied`` those of the HTTPS proxy. ``egress_addrs``
+    maps each local task's overlay address to its address on the egress bridge. ``udp_ports`` are the UDP ports
+    that have a ready task, and ``here`` are the addresses of this host.
+    """
 
     published: frozenset[_Target] = frozenset()
     proxied: frozenset[_Target] = frozenset()
@@ -38,7 +48,9 @@ class FlowTargets(NamedTuple):
 
 
 class FlowScope(NamedTuple):
-    """The flows that one search looks at: those with one of the mesh's marks, or with none if ``mark`` is 0."""
+    """The filter of one conntrack search. It selects the flows that have one of the mesh's marks, or none if
+    ``mark`` is 0, and optionally only one protocol and one address to which they are forwarded.
+    """
 
     mark: int
     protocol: int | None = None
@@ -46,10 +58,11 @@ class FlowScope(NamedTuple):
 
 
 def targets_of(mesh: Mesh, here: Collection[str] = ()) -> FlowTargets:
-    """Returns where flows may go with this mesh.
+    """Returns the destinations to which conntrack flows may validly lead once ``mesh`` is applied. ``here`` are
+    the addresses of this host.
 
     TCP connections to a task that still runs may finish. UDP flows have no end, so a client that keeps its source
-    port is forwarded to another task as soon as its own is not ready any more.
+    port is forwarded to another task as soon as its own task is no longer ready.
     """
     return FlowTargets(
         published=frozenset(
@@ -67,9 +80,12 @@ def targets_of(mesh: Mesh, here: Collection[str] = ()) -> FlowTargets:
 
 
 def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -> set[FlowScope]:
-    """Returns where to search once ``after`` has replaced ``before``. ``in_doubt``: the table was not known, or
-    was changed from outside, so that ports were not forwarded for a while; packets in transit at that moment may
-    have got no further than to their mark."""
+    """Returns the scopes in which to search for stale flows once the targets ``after`` have replaced ``before``.
+
+    ``in_doubt`` means that the mesh's table was not known, or was changed by another program, so that ports may
+    not have been forwarded for a while. Packets in transit at that moment may have been marked but not forwarded.
+    All flows that entered at this host are searched then.
+    """
     found = {FlowScope(names.ENTRY_MARK)} if in_doubt else set()
     lost = before.published - after.published
     found |= {FlowScope(names.ENTRY_MARK, protocol, addr) for protocol, _, addr, _ in lost}
@@ -80,8 +96,9 @@ def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -
 
 
 def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
-    """Returns few scopes that cover all of these. Those of UDP come first, as its clients still send to a task
-    that is about to stop."""
+    """Returns a short list of search scopes that together cover all ``wanted`` scopes. UDP scopes come first, as
+    their clients still send to a task that is about to stop.
+    """
     addrs: dict[FlowScope, list[FlowScope]] = {}
     for scope in wanted:
         wide = FlowScope(scope.mark) if FlowScope(scope.mark) in wanted else FlowScope(scope.mark, scope.protocol)
@@ -95,32 +112,47 @@ def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
 
 
 def search_of(scope: FlowScope, current: Callable[[], FlowTargets]) -> FlowSearch:
-    """Returns the search in a scope. Each flow is judged by the ``current`` targets, as tasks come and go while
-    the search runs, and a new one may have the address of one that is gone."""
+    """Returns the conntrack search that finds the stale flows in ``scope``.
+
+    Each flow is judged by the ``current`` targets, as tasks come and go while the search runs, and a new task may
+    have the address of a task that is gone.
+    """
     mask = names.ENTRY_MARK if scope.mark == names.ENTRY_MARK else _BOTH_MARKS
     judge = {names.ENTRY_MARK: is_stale, names.ORIGIN_MARK: _was_forwarded_on, 0: _was_missed}[scope.mark]
     return FlowSearch(lambda flow: judge(flow, current()), scope.protocol, scope.routed_to, scope.mark, mask)
 
 
 def is_stale(flow: Flow, targets: FlowTargets) -> bool:
-    """Whether a flow that this host forwarded to a task has lost its target."""
+    """Returns whether a TCP or UDP flow that this host forwarded to a task leads to a destination that is no
+    longer among ``targets``.
+    """
     target = flow.protocol, flow.sent_to_port, flow.routed_to, flow.routed_to_port
     is_kept = target in targets.published or target in targets.proxied
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
 def _was_forwarded_on(flow: Flow, targets: FlowTargets) -> bool:
-    """Whether a flow came from another host to a local task that is gone. The next task may get its address."""
+    """Returns whether a flow from another host was forwarded to the egress address of a local task that is gone.
+    The next task may get that address.
+    """
     is_kept = flow.routed_to in (flow.sent_to, targets.egress_addrs.get(flow.sent_to))
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
 def _was_missed(flow: Flow, targets: FlowTargets) -> bool:
+    """Returns whether a flow without the mesh's mark went to a published UDP port of this host, and so began
+    before the port was forwarded.
+    """
     return was_not_forwarded(flow, targets.udp_ports, targets.here)
 
 
 def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str]) -> bool:
-    """Whether a UDP flow came to one of these published ports before the port was forwarded."""
+    """Returns whether ``flow`` is a UDP flow to one of ``ports`` on a loopback address or one of this host's
+    addresses ``here``, except the resolver's.
+
+    Callers ask only about flows without the mesh's mark, for which this means that the flow began before the port
+    was forwarded.
+    """
     to_here = flow.sent_to in here or flow.sent_to.startswith("127.")
     return (
         flow.protocol == IPPROTO_UDP and flow.sent_to_port in ports and to_here and flow.sent_to != RESOLVER_ADDR
@@ -128,8 +160,9 @@ def was_not_forwarded(flow: Flow, ports: Collection[int], here: Collection[str])
 
 
 def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
-    """Returns the search for flows that came to UDP ports before the engine forwarded these to containers. Engines
-    before 23 do not forget them."""
+    """Returns the conntrack search for flows that came to these UDP ports before the engine forwarded the ports to
+    containers. Engines before version 23 do not delete such flows.
+    """
 
     def stale(flow: Flow) -> bool:
         return flow.routed_to == flow.sent_to and was_not_forwarded(flow, ports, here)
@@ -138,11 +171,12 @@ def engine_search(ports: Collection[int], here: Collection[str]) -> FlowSearch:
 
 
 def ended_searches(addrs: Iterable[str]) -> list[FlowSearch]:
-    """Returns the searches for connections to these addresses that have ended. The kernel remembers them for two
-    minutes more."""
+    """Returns one conntrack search for each address, which finds the closed TCP connections to that address. The
+    kernel would remember them for two more minutes.
+    """
     return [FlowSearch(partial(has_ended, addr=addr), IPPROTO_TCP, addr) for addr in addrs]
 
 
 def has_ended(flow: Flow, addr: str) -> bool:
-    """Whether this is a connection to that address that both ends have closed."""
+    """Returns whether ``flow`` is a connection to ``addr`` that both ends have closed."""
     return flow.closed and flow.routed_to == addr

@@ -1,5 +1,6 @@
-"""Keeps one table of nftables in its desired state. It is changed rather than rewritten, unless it was changed
-from outside."""
+"""Keeps one nftables table in its desired state. Changes are applied incrementally; the table is rewritten only if
+its content is unknown or another program has changed it.
+"""
 
 import contextlib
 from collections.abc import Mapping
@@ -13,21 +14,26 @@ from pyswarm.overlay.types.nftables import NftTable
 
 
 class TableReconciler:
-    """Not thread-safe: one thread at a time."""
+    """Keeps one nftables table in its desired state, and detects and repairs changes by other programs. Not
+    thread-safe.
+    """
 
     def __init__(self, name: str, family: str = "ip") -> None:
         self._name = name
         self._ref = f"{family} {name}"
         self._loaded: NftTable | None = None
-        #: What was loaded when the table was listed last, and the parts of that listing.
+        #: The table as it was loaded when it was last listed, and the text of each object in that listing.
         self._seen: tuple[NftTable, Mapping[str, str]] | None = None
-        #: The outside changes found by the last `keep`.
+        #: The changes by other programs that the last `keep` found.
         self.damage: list[Finding] = []
 
     def change(self, want: NftTable) -> int:
-        """Turns the table from what was loaded last into ``want``, without a look at it: listing a table takes as
-        long as it is large. The next `keep` finds outside changes all the same. Returns as `keep`. Raises
-        OverlayError, also if nothing was loaded; then nothing was changed."""
+        """Applies the difference between the last loaded table and ``want``, without listing the table, which is
+        slow for a large table. The next `keep` still finds changes by other programs.
+
+        Returns 1 if something was changed, and 0 otherwise. Raises OverlayError, also if no table was loaded
+        before; nothing was changed then.
+        """
         self.damage = []
         if (loaded := self._loaded) is None:
             raise OverlayError(f"the content of {self._name} is not known")
@@ -45,8 +51,11 @@ class TableReconciler:
             self._loaded = loaded
 
     def keep(self, want: NftTable | None) -> int:
-        """Brings the table to ``want``; None removes it. Returns 1 if that took a change, which is one
-        transaction, and 0 otherwise. Raises OverlayError."""
+        """Compares the table in the kernel with ``want``, and creates, changes or repairs it in one transaction.
+        None removes the table.
+
+        Returns 1 if something was changed, and 0 otherwise. Raises OverlayError.
+        """
         with Nft() as nft:
             listing = self._listed(nft)
             loaded, self._loaded = self._loaded, None
@@ -72,7 +81,7 @@ class TableReconciler:
             return 1
 
     def _compare(self, nft: Nft, loaded: NftTable, listing: str | None) -> list[Finding]:
-        """Returns how the table's ``listing`` differs from what was loaded."""
+        """Returns a finding for each way in which the table's ``listing`` differs from the ``loaded`` table."""
         if self._seen is None or listing is None:
             return listing_findings(self._name, "", None)
         found = tables.listed(listing)
@@ -90,10 +99,11 @@ class TableReconciler:
     def _as_listed(
         self, nft: Nft, loaded: NftTable, changed: set[str], found: Mapping[str, str]
     ) -> dict[str, str]:
-        """Returns how the objects that `change` has changed since the last listing should be listed.
+        """Returns the text that nft should list for each of the ``changed`` chains and sets, which were changed
+        since the last listing.
 
-        How nftables lists a rule shows only once it is there. So they are filled once more and listed again,
-        except for sets that are listed as they were given: those can be large.
+        How nftables lists a rule is known only once the rule is in the kernel. So these objects are filled once
+        more and listed again, except for sets that are listed as they were given, which can be large.
         """
         contents = tables.objects(loaded)
         plain = {
@@ -106,7 +116,9 @@ class TableReconciler:
         return plain | {name: again.get(name, f"{name} {{\nall of it") for name in rest}
 
     def _write_over(self, nft: Nft, want: NftTable) -> None:
-        """Overwrites a table of an earlier process, or one that was changed from outside."""
+        """Overwrites the existing table with ``want``. It is used when an earlier process made the table, or
+        another program has changed it.
+        """
         present = [
             (kind, str(entry[kind]["name"]))
             for entry in nft.listing(f"list table {self._ref}")
@@ -120,6 +132,9 @@ class TableReconciler:
             nft.run(tables.replace(want))
 
     def _listed(self, nft: Nft) -> str | None:
+        """Returns the table as ``nft list table`` prints it, or None if listing fails, as when the table does not
+        exist.
+        """
         with contextlib.suppress(OverlayError):
             return nft.run(f"list table {self._ref}")
         return None

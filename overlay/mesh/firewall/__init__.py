@@ -1,1 +1,3 @@
-"""The host's own firewall: what it drops, and rules in it for the traffic between the host and its containers."""
+"""Finds out what the host's own firewall drops, and adds rules to it for the traffic between the host and its
+containers.
+"""

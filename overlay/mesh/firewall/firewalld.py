@@ -1,4 +1,6 @@
-"""Has firewalld accept what arrives on a device. Its table is changed only through its own command. Blocking."""
+"""Makes firewalld accept all traffic that arrives on a device. firewalld's table is changed only through
+``firewall-cmd``. Blocking.
+"""
 
 import subprocess
 from contextlib import suppress
@@ -10,13 +12,17 @@ from pyswarm.overlay.linux.nft import Nft
 
 _TIMEOUT_S = 20.0
 _MAX_ERROR_CHARS = 200
-#: The chains that choose a device's zone, in different releases.
+#: The chains in which firewalld chooses a device's zone. The name differs between releases.
 _DISPATCH_CHAINS = ("filter_INPUT_ZONES", "filter_INPUT_POLICIES")
 
 
 def trust_device(device: str) -> None:
-    """Puts a device into the zone ``trusted`` until firewalld stops, unless the admin has chosen a zone for it.
-    With its backend iptables, firewalld is opened like any other firewall. Raises OverlayError."""
+    """Puts a device into firewalld's zone ``trusted`` until firewalld stops, unless the admin has chosen a zone
+    for the device. Raises OverlayError.
+
+    Does nothing unless firewalld runs with its nftables backend. With its iptables backend, firewalld is opened
+    like any other firewall.
+    """
     program = find_program("firewall-cmd")
     if program is None or not (rules := _dispatch_rules()) or f'"{device}"' in rules:
         return
@@ -31,7 +37,9 @@ def trust_device(device: str) -> None:
 
 
 def _dispatch_rules() -> str:
-    """Empty unless firewalld runs. Its own command would take half a second to say so."""
+    """Returns the text of the nftables rules by which firewalld assigns devices to zones, or an empty string if
+    firewalld does not run. Asking ``firewall-cmd`` would take half a second.
+    """
     rules = ""
     with Nft() as nft:
         for chain in _DISPATCH_CHAINS:

@@ -1,4 +1,4 @@
-"""Reads the table ``filter`` in the output of ``iptables-save``. Pure."""
+"""Parses the table ``filter`` in the output of ``iptables-save`` into chains and rules. Pure."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Hook, Match, Rule, RuleAction, subnet
 
 _HOOKS: Mapping[str, Hook] = {"INPUT": "input", "OUTPUT": "output", "FORWARD": "forward"}
-#: The program behind a queue may accept anything.
+#: The action of each iptables target. NFQUEUE counts as accepting, as the program behind a queue may accept
+#: anything.
 _ACTIONS = {
     "ACCEPT": RuleAction.ACCEPT, "NFQUEUE": RuleAction.ACCEPT, "DROP": RuleAction.DROP, "REJECT": RuleAction.DROP,
     "RETURN": RuleAction.RETURN,
@@ -16,13 +17,15 @@ _FIELDS: Mapping[str, Field] = {
     "--sports": "sport", "--dport": "dport", "--dports": "dport", "--icmp-type": "icmp_type", "--state": "state",
     "--ctstate": "state", "--dst-type": "daddr_type", "--pkt-type": "packet_type", "--uid-owner": "uid",
 }  # fmt: skip
-#: Options that every packet passes, at a usual rate.
+#: The options that are ignored, because every packet matches them as long as packets arrive at a usual rate.
 _NEUTRAL = ("-m", "--comment", "--limit", "--limit-burst")
 _WORD = re.compile(r'"(?:\\.|[^"\\])*"|\S+')
 
 
 def base_chains(program: str, saved: str) -> list[BaseChain]:
-    """``program`` is the command of iptables that has these rules."""
+    """Returns the chains INPUT, OUTPUT and FORWARD of the table ``filter``, parsed from ``saved``, the output of
+    ``iptables-save``. ``program`` is the iptables command that manages these rules, such as ``iptables-legacy``.
+    """
     lines = ("\n" + saved).partition("\n*filter\n")[2].partition("\nCOMMIT")[0].split("\n")
     policies = {line[1:].split()[0]: line.split()[1] for line in lines if line.startswith(":")}
     rules: dict[str, list[Rule]] = {name: [] for name in policies}
@@ -39,6 +42,9 @@ def base_chains(program: str, saved: str) -> list[BaseChain]:
 
 
 def _rule(text: str, chains: Mapping[str, str]) -> Rule:
+    """Parses the text of one iptables rule. ``chains`` has the names of the table's chains, to tell a jump from a
+    verdict.
+    """
     matches: list[Match] = []
     for option, value, is_negated in _options(text):
         if option in ("-j", "-g"):
@@ -51,7 +57,7 @@ def _rule(text: str, chains: Mapping[str, str]) -> Rule:
 
 
 def _options(text: str) -> Iterator[tuple[str, str, bool]]:
-    """Each option, the word after it, and whether it is negated."""
+    """Yields each option in the text of a rule, with the word after the option and whether ``!`` negates it."""
     words = ["", *_WORD.findall(text), ""]
     for before, word, after in zip(words, words[1:], words[2:], strict=False):
         if word.startswith("-") and before != "--comment":
@@ -59,6 +65,9 @@ def _options(text: str) -> Iterator[tuple[str, str, bool]]:
 
 
 def _match(option: str, text: str, is_negated: bool) -> Match:
+    """Returns the match for one option and its comma-separated values, or `UNKNOWN` if the option or a value is
+    not understood.
+    """
     try:
         field = _FIELDS[option]
         return Match(field, tuple(_value(field, each) for each in text.split(",")), is_negated)

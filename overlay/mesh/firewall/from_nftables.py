@@ -1,4 +1,6 @@
-"""Reads a table in the JSON of ``nft``, as libnftables-json(5) describes it. Pure."""
+"""Parses a table in the JSON format of ``nft``, which libnftables-json(5) describes, into chains and rules.
+Pure.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -7,7 +9,7 @@ from pyswarm.overlay.mesh.firewall.rules import UNKNOWN, BaseChain, Field, Match
 
 Json = Mapping[str, Any]
 
-#: The program behind a queue may accept anything, and so may a target of iptables.
+#: The action of each verdict. ``queue`` counts as accepting, as the program behind a queue may accept anything.
 _ACTIONS = {
     "accept": RuleAction.ACCEPT, "queue": RuleAction.ACCEPT, "drop": RuleAction.DROP, "reject": RuleAction.DROP,
     "return": RuleAction.RETURN, "jump": RuleAction.JUMP, "goto": RuleAction.GOTO, "continue": RuleAction.CONTINUE,
@@ -20,7 +22,7 @@ _FIELDS: Mapping[str, Field] = {
     **{f"{header} sport": "sport" for header in ("tcp", "udp", "th")},
     **{f"{header} dport": "dport" for header in ("tcp", "udp", "th")},
 }  # fmt: skip
-#: What a packet must be to have a header.
+#: The condition that a match on a header's field implies: only a TCP packet has a TCP header, for example.
 _HEADERS = {
     **{name: Match("protocol", (name,)) for name in ("tcp", "udp", "icmp", "icmpv6", "igmp", "sctp", "esp", "ah")},
     "ip6": Match("family", ("ipv6",)),
@@ -29,13 +31,15 @@ _NEUTRAL = ("counter", "log", "mangle", "set")
 
 
 def is_filter(chain: Json) -> bool:
-    """Whether a chain is a base chain that filters IPv4."""
+    """Returns whether a chain is a base chain that filters IPv4 at the input, output or forward hook."""
     is_hooked = chain.get("hook") in ("input", "output", "forward")
     return is_hooked and chain["family"] in ("ip", "inet") and chain["type"] == "filter"
 
 
 def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
-    """``listing`` has the objects of one table."""
+    """Returns the base chains that filter IPv4, parsed from ``listing``, the JSON objects of one table. Returns
+    none for a dormant table.
+    """
 
     def listed(*kinds: str) -> list[Json]:
         return [entry[kind] for entry in listing for kind in kinds if kind in entry]
@@ -59,7 +63,11 @@ def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
 
 
 def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
-    """A verdict map becomes one rule for each of its elements."""
+    """Converts one rule in nftables' JSON to `Rule` objects, and yields them.
+
+    A verdict map becomes one rule for each of its elements. A verdict that cannot be known, such as a target of
+    iptables, becomes two rules, of which one may accept and one may drop. A rule without a verdict yields nothing.
+    """
     matches: list[Match] = []
 
     def ending(verdict: Json, *more: Match) -> Rule:
@@ -81,16 +89,22 @@ def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
             yield from (ending({verdict: None}, UNKNOWN) for verdict in ("accept", "drop"))
         elif kind == "limit" and isinstance(body, dict):
             if body.get("inv"):
-                return  # only for a flood
+                return  # The rule applies only to packets above a rate limit.
         elif kind not in _NEUTRAL:
             matches.append(UNKNOWN)
 
 
 def _resolved(value: Any, sets: Json) -> Any:
+    """Returns the content of the named set or map if ``value`` is the name of one in ``sets``, and otherwise
+    ``value``.
+    """
     return sets.get(value, value) if isinstance(value, str) else value
 
 
 def _matches(left: Any, operator: str, right: Any, sets: Json) -> Iterator[Match]:
+    """Yields the matches that one comparison in a rule stands for. A comparison that is not understood yields
+    `UNKNOWN`.
+    """
     key = _key(left)
     if header := _HEADERS.get(key.partition(" ")[0]):
         yield header
@@ -104,6 +118,9 @@ def _matches(left: Any, operator: str, right: Any, sets: Json) -> Iterator[Match
 
 
 def _key(expression: Any) -> str:
+    """Returns the packet field that a JSON expression reads, in nft's syntax such as ``tcp dport``, or an empty
+    string for any other expression.
+    """
     match expression:
         case {"payload": {"protocol": protocol, "field": field}}:
             return f"{protocol} {field}"
@@ -117,7 +134,9 @@ def _key(expression: Any) -> str:
 
 
 def _values(field: Field, value: Any) -> Iterator[str | range]:
-    """Raises ValueError for what is not understood."""
+    """Yields the names and numeric ranges in the right-hand side of a comparison, with sets flattened. Raises
+    ValueError for a value that is not understood.
+    """
 
     def number(text: str | int) -> int:
         return address(str(text)) if field in ("saddr", "daddr") else int(text)

@@ -1,6 +1,7 @@
 """Reads and changes the host's firewall: nftables, and both backends of iptables. Blocking.
 
-One firewall that cannot be read or changed must not keep the others shut, so errors are returned.
+Errors are collected and returned instead of raised, so that one firewall that cannot be read or changed does not
+prevent opening the others.
 """
 
 import json
@@ -22,19 +23,24 @@ from pyswarm.overlay.mesh.iptables import is_unreadable, restore_rules, saved_ru
 from pyswarm.overlay.mesh.names import REPLICATION_DEVICE
 
 _TIMEOUT_S = 20.0
-#: The engine puts its bridges into a zone of firewalld that accepts everything.
+#: The tables that are left alone: the engine's and firewalld's. The engine puts its bridges into a zone of
+#: firewalld that accepts everything.
 _TABLES_OF_OTHERS = (enginetable.TABLE, "firewalld")
 _CONTAINER_DEVICES = ("psw", "docker", "veth", "br-")
 
 
 def is_firewall_table(name: str) -> bool:
-    """Whether a table of nftables may have the admin's rules."""
+    """Returns whether an nftables table may hold the admin's rules, because it does not belong to pyswarm, the
+    engine or firewalld.
+    """
     return not name.startswith("pyswarm_") and name not in _TABLES_OF_OTHERS
 
 
 @dataclass
 class Firewalls:
-    """The base chains of the admin's firewalls, those that were changed, and what has failed."""
+    """The result of reading or changing the admin's firewalls: their base chains, descriptions of the chains that
+    were changed, and the errors.
+    """
 
     chains: list[BaseChain] = field(default_factory=list)
     changed: list[str] = field(default_factory=list)
@@ -44,7 +50,7 @@ class Firewalls:
 
     @contextmanager
     def attempt(self) -> Iterator[None]:
-        """Notes an OverlayError, and goes on."""
+        """Catches an OverlayError in the ``with`` block and adds its message to ``errors``."""
         try:
             yield
         except OverlayError as exc:
@@ -52,9 +58,12 @@ class Firewalls:
 
 
 def read_firewalls(*, with_sets: bool = False) -> Firewalls:
-    """Sets are left out by default, as blocklists can be huge."""
+    """Reads the base chains of the admin's firewalls from iptables and nftables. The elements of named nftables
+    sets are read only ``with_sets``, as blocklists can be huge.
+    """
     found = Firewalls()
-    # In the JSON of nftables, most matches of iptables have no details.
+    # Chains that iptables has made are taken from iptables, as most of their matches have no details in nftables'
+    # JSON.
     of_iptables = set()
     for program in _iptables_programs():
         with found.attempt():
@@ -78,7 +87,9 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
 
 
 def _iptables_programs() -> Iterator[str]:
-    """One command for each backend, as the kernel applies the rules of both."""
+    """Yields the installed iptables commands, leaving out links to a command that was already yielded. Both
+    backends have to be read, as the kernel applies the rules of both.
+    """
     seen = set()
     for program in ("iptables", "iptables-nft", "iptables-legacy"):
         if (path := shutil.which(program)) and (real := os.path.realpath(path)) not in seen:
@@ -87,7 +98,10 @@ def _iptables_programs() -> Iterator[str]:
 
 
 def _table(table: str, with_sets: bool) -> list[BaseChain]:
-    """In a process of its own, as the library would keep this one's other threads waiting."""
+    """Reads one nftables table and returns its base chains that filter IPv4. Raises OverlayError.
+
+    It runs the ``nft`` program, because libnftables would keep the other threads of this process waiting.
+    """
 
     def listed(*options: str) -> str:
         argv = ["nft", *options, "list", "table", *table.split()]
@@ -105,18 +119,26 @@ def _table(table: str, with_sets: bool) -> list[BaseChain]:
 
 
 def outer_interfaces() -> tuple[str, ...]:
-    """The interfaces by which other hosts' packets may arrive."""
+    """Returns the names of the interfaces on which packets from other hosts may arrive: all except loopback and
+    the devices of containers, Docker and pyswarm.
+    """
     names = (name for _, name in socket.if_nameindex())
     return tuple(name for name in names if name != "lo" and not name.startswith(_CONTAINER_DEVICES))
 
 
 def has_replication_device() -> bool:
-    """Whether the swarm has synchronous volumes, as far as this host's devices show."""
+    """Returns whether this host has the network device for replicating synchronous volumes, which shows that the
+    swarm has such volumes.
+    """
     return index_of(REPLICATION_DEVICE) is not None
 
 
 def change_firewalls(commands_for: Callable[[BaseChain], list[str]]) -> Firewalls:
-    """Runs the commands for each chain, such as `plan.additions`. Returns the chains as they are afterwards."""
+    """Changes each base chain of the admin's firewalls by running the commands that ``commands_for``, such as
+    `plan.additions`, returns for it. Chains that only their owning process may change are skipped.
+
+    Returns the chains as they are afterwards, with the changes and the errors.
+    """
     found = read_firewalls()
     for chain in found.chains:
         if chain.is_owned or not (commands := commands_for(chain)):

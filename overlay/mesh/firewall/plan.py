@@ -1,9 +1,11 @@
-"""The rules that pyswarm needs in the host's firewall, and what that firewall still blocks. Pure.
+"""Computes the rules that pyswarm needs in the host's firewall, and the traffic that the firewall still blocks.
+Pure.
 
-A packet has to pass every base chain, so no table of our own can undo another's drop. Traffic between the host and
-its containers therefore gets rules in each chain that may drop it. They are inserted first, and never moved: a
-rule that the admin puts before them wins until the firewall is reloaded. What the host forwards is left to the
-admin, and only reported.
+- A packet has to pass every base chain, so a table of our own cannot undo a drop in another table. Traffic between
+  the host and its containers therefore gets accept rules in each chain that may drop it.
+- These rules are inserted at the top of the chain and never moved. A rule that the admin puts before them wins
+  until the firewall is reloaded.
+- Traffic that the host forwards is left to the admin. If it is blocked, that is only reported.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,12 +24,16 @@ _TO_RESOLVER: Packet = {**_INCOMING, "daddr": (address(RESOLVER_ADDR),), "dport"
 _PING: Packet = {"protocol": ("icmp",), "icmp_type": ("echo-request",)}
 _NAMES, _PROBES = "containers' DNS queries", "the probes between hosts"
 _UFW_RULES = "ufw-user-input"
-#: How the names of our devices and of the engine's bridges begin.
+#: The name prefixes of pyswarm's devices and of the engine's bridges.
 CONTAINER_BRIDGES = ("psw", "docker", "br-")
 
 
 class Opening(NamedTuple):
-    """A rule that accepts ``packet``, as iptables prints its matches and in the language of nftables."""
+    """A firewall rule that pyswarm needs in the base chains at ``hook``, to accept traffic like ``packet``.
+
+    ``iptables`` has the rule's matches as iptables prints them, and ``nftables`` has them in nft's syntax.
+    ``purpose`` names the traffic in messages.
+    """
 
     hook: Hook
     purpose: str
@@ -37,11 +43,14 @@ class Opening(NamedTuple):
     name: str
 
     def label(self, chain: BaseChain) -> str:
-        """The `Rule.label` that it has in a chain."""
+        """Returns the `Rule.label` by which this rule is recognized in ``chain``."""
         return f"pyswarm {self.name}" if chain.program == "nft" else f"{self.iptables} -j ACCEPT"
 
 
 def _openings() -> Iterator[Opening]:
+    """Yields the accept rules that every host needs: for DNS queries to the resolver, for probes between hosts,
+    and for the HTTPS proxy's connections.
+    """
     bridges = {"psw*": (EGRESS_DEVICE, bridge_name(4096)), "docker_gwbridge": ("docker_gwbridge",)}
     for pattern, devices in bridges.items():
         for protocol in ("udp", "tcp"):
@@ -100,7 +109,9 @@ def _openings() -> Iterator[Opening]:
 
 
 def _replication_opening(hook: Hook, way: Literal["i", "o"]) -> Opening:
-    """The device's own table decides what may pass."""
+    """Returns the rule that accepts all incoming (``"i"``) or outgoing (``"o"``) traffic of the replication
+    device. The device's own nftables table decides what may really pass.
+    """
     device = names.REPLICATION_DEVICE
     packet: Packet = {**_NEW, "state": ("untracked",), "protocol": ("tcp",), "dport": (REPLICATION_PORTS[0],)}
     return Opening(
@@ -118,8 +129,9 @@ _WITH_REPLICATION = (*_OPENINGS, _replication_opening("input", "i"), _replicatio
 
 
 def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
-    """The commands for the chain's program that add the rules which it needs and lacks. ``replicates``: the host
-    has the device for synchronous volumes."""
+    """Returns the nft or iptables commands that add the accept rules which ``chain`` lacks, for the traffic that
+    the chain may drop. ``replicates`` says that the host has the replication device for synchronous volumes.
+    """
     present = {rule.label for rule in chain.chains.get(chain.name, ())}
     return [
         _insertion(chain, each)
@@ -129,7 +141,7 @@ def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
 
 
 def removals(chain: BaseChain) -> list[str]:
-    """The commands for the chain's program that remove our rules."""
+    """Returns the nft or iptables commands that remove pyswarm's rules from ``chain``."""
     labels = {each.label(chain) for each in _WITH_REPLICATION if each.hook == chain.hook}
     ours = [rule for rule in chain.chains.get(chain.name, ()) if rule.label in labels]
     if chain.program == "nft":
@@ -144,13 +156,18 @@ def _insertion(chain: BaseChain, opening: Opening) -> str:
 
 
 def _accept(chain: BaseChain, nftables: str, iptables: str) -> str:
+    """Returns the command that inserts an accept rule at the top of ``chain``, with the matches in ``nftables`` or
+    in ``iptables``, whichever manages the chain.
+    """
     if chain.program == "nft":
         return f"insert rule {chain.table} {chain.name} {nftables} accept"
     return f"-I {chain.name} {iptables} -j ACCEPT"
 
 
 class BlockedTraffic(NamedTuple):
-    """Traffic that a chain drops. Unless it ``is_fault``, the admin may well want that."""
+    """A finding that the firewall drops some traffic, with advice on how to allow it. ``is_fault`` is false if the
+    admin may well want the traffic dropped.
+    """
 
     text: str
     remedy: str
@@ -165,6 +182,9 @@ UNREADABLE_FILTER = BlockedTraffic(
 
 
 def _remedy(chain: BaseChain, commands: Sequence[str]) -> str:
+    """Returns the advice that tells the admin to run ``commands`` in a shell or, if another program owns the
+    table, to allow the traffic in that program.
+    """
     if chain.is_owned:
         return "allow that in the program that owns the table"
     # The shell would remove the quotes around a name, and expand its star.
@@ -176,7 +196,9 @@ def _remedy(chain: BaseChain, commands: Sequence[str]) -> str:
 
 
 def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> Iterator[BlockedTraffic]:
-    """What is dropped between the host and its containers, on a host whose daemon has made its `additions`."""
+    """Yields a finding for each chain that drops traffic which is needed between the host and its containers. It
+    is meant for a host whose daemon has already run the commands of `additions`.
+    """
     openings = _WITH_REPLICATION if replicates else _OPENINGS
     for chain in chains:
         if shut := [each for each in openings if each.hook == chain.hook and _is_shut(chain, each)]:
@@ -187,6 +209,9 @@ def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> It
 
 
 def _is_shut(chain: BaseChain, opening: Opening) -> bool:
+    """Returns whether ``chain`` certainly drops the traffic that ``opening`` is meant to accept, on at least one
+    of its input devices if it names any. Always false for ``docker_gwbridge``.
+    """
     devices = opening.packet.get("iif", ())
     packets: list[Packet] = [{**opening.packet, "iif": (device,)} for device in devices]
     # Few hosts have the bridge of Docker's own swarm, and it may serve something else.
@@ -194,16 +219,18 @@ def _is_shut(chain: BaseChain, opening: Opening) -> bool:
 
 
 def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[BlockedTraffic]:
-    """What is dropped between containers and the host's ``interfaces``."""
+    """Yields a finding for each forward chain that drops containers' egress traffic, or connections to published
+    ports, through the host's ``interfaces``. A finding counts as a fault only if both are dropped.
+    """
     outside, inside = tuple(interfaces), (EGRESS_DEVICE,)
     packets: dict[str, Packet] = {
         "containers' connections to the outside": {**_NEW, "iif": inside, "oif": outside},
         "connections to published ports": {**_NEW, "iif": outside, "oif": inside, "state": ("new", "dnat")},
     }
-    # Where the engine has its own chains, it adds what each new bridge needs.
+    # Where the engine has its own chains, it adds the rules that each new bridge needs.
     for chain in (each for each in chains if each.hook == "forward" and not _has_engine_rules(each)):
         if shut := [purpose for purpose, packet in packets.items() if drops(chain, packet)]:
-            # The guard and the engine go on deciding what may enter these bridges.
+            # The guard's table and the engine's rules still decide what may enter these bridges.
             commands = [
                 _accept(chain, f'{way}ifname "{prefix}*"', f"-{way} {prefix}+")
                 for prefix in CONTAINER_BRIDGES
@@ -219,7 +246,9 @@ def _has_engine_rules(chain: BaseChain) -> bool:
 
 
 class RequiredPort(NamedTuple):
-    """A port that other hosts need, and the addresses of those that are known to."""
+    """A port of this host that other hosts must be able to reach. ``sources`` are the addresses of the hosts that
+    are known to need it.
+    """
 
     number: int
     protocol: str
@@ -232,7 +261,12 @@ class RequiredPort(NamedTuple):
 def port_blocks(
     chains: Sequence[BaseChain], ports: Sequence[RequiredPort], interfaces: Sequence[str]
 ) -> Iterator[BlockedTraffic]:
-    """The ports that are closed to one of their sources or, if none is known, to everybody."""
+    """Yields a finding for each input chain that closes some of the required ``ports``, with the commands that
+    open them.
+
+    A port counts as closed if the chain drops the packets of one of its sources or, if no source is known, of
+    everybody.
+    """
 
     def closed_in(chain: BaseChain) -> list[RequiredPort]:
         return [port for port in ports if any(drops(chain, each) for each in _packets(port, interfaces))]
@@ -248,6 +282,9 @@ def port_blocks(
 
 
 def _packets(port: RequiredPort, interfaces: Sequence[str]) -> list[Packet]:
+    """Returns a description of the incoming packets to ``port`` for each of its sources, or a single one if no
+    source is known.
+    """
     packet: Packet = {**_INCOMING, "iif": tuple(interfaces), "protocol": (port.protocol,), "dport": (port.number,)}
     if port.protocol == "udp":  # WireGuard sends from its own port
         packet = {**packet, "sport": (*_NEW["sport"], port.number)}
@@ -255,7 +292,12 @@ def _packets(port: RequiredPort, interfaces: Sequence[str]) -> list[Packet]:
 
 
 def _with_ufw_rule(chain: BaseChain) -> Iterator[tuple[str, BaseChain]]:
-    """The commands of ufw that add a rule, and the chain afterwards. They do not help against others' rules."""
+    """Yields each ufw subcommand that adds an allow rule, with the chain as it would be afterwards. Yields nothing
+    if ufw has no rules in this table.
+
+    The caller uses this to test whether the subcommand would help, as it does not help against rules of other
+    programs.
+    """
     if (rules := chain.chains.get(_UFW_RULES)) is not None:
         accept = Rule((), RuleAction.ACCEPT)
         for verb, changed in (("allow", (*rules, accept)), ("prepend allow", (accept, *rules))):
@@ -263,6 +305,7 @@ def _with_ufw_rule(chain: BaseChain) -> Iterator[tuple[str, BaseChain]]:
 
 
 def _port_rules(chain: BaseChain, ports: Sequence[RequiredPort]) -> Iterator[str]:
+    """Yields the nft or iptables commands that open ``ports`` in ``chain``, one command for each protocol."""
     for protocol in ("tcp", "udp"):
         if numbers := ",".join(str(port.number) for port in ports if port.protocol == protocol):
             elements = f"{{ {numbers.replace(',', ', ')} }}"

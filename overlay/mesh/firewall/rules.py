@@ -1,6 +1,7 @@
-"""Rules of iptables and nftables in one form, and what they do with a packet. Pure.
+"""Represents the rules of iptables and nftables in one form, and evaluates what they do with a packet. Pure.
 
-Not all is known of a packet, and not every match is understood. So a chain yields all verdicts that are possible.
+Some fields of a packet are unknown, and some matches are not understood. So evaluating a chain gives all verdicts
+that are possible.
 """
 
 from collections.abc import Mapping
@@ -15,7 +16,8 @@ Field = Literal[
     "icmp_type", "state", "uid", "unknown",
 ]  # fmt: skip
 Hook = Literal["input", "output", "forward"]
-#: The values that each field may have; addresses are numbers. A field that is missing may have any.
+#: A kind of packet, described by the values that each field may have. Addresses are integers. A field that is
+#: missing may have any value.
 Packet = Mapping[Field, tuple[str | int, ...]]
 
 
@@ -31,7 +33,9 @@ class RuleAction(Enum):
 
 
 class Match(NamedTuple):
-    """Whether a field has one of the values. A name that ends with ``*`` is a prefix."""
+    """One condition of a firewall rule: that a packet's ``field`` has one of the ``values``, or none of them if
+    ``is_negated``. A name that ends with ``*`` is a prefix.
+    """
 
     field: Field
     values: tuple[str | range, ...] = ()
@@ -42,7 +46,11 @@ UNKNOWN = Match("unknown")
 
 
 class Rule(NamedTuple):
-    """``label`` is the rule's text in iptables, and its comment in nftables, where it has a ``handle``."""
+    """A firewall rule, which applies ``action`` to the packets that satisfy all ``matches``.
+
+    ``target`` is the chain of a jump or goto. ``label`` is the rule's text in iptables, and its comment in
+    nftables. Only rules of nftables have a ``handle``.
+    """
 
     matches: tuple[Match, ...]
     action: RuleAction
@@ -52,8 +60,11 @@ class Rule(NamedTuple):
 
 
 class BaseChain(NamedTuple):
-    """A chain that packets enter. ``program`` changes it: ``nft``, or one of iptables' commands. ``chains`` are
-    all those of its ``table``, which in nftables has the family too."""
+    """A firewall chain at which packets enter a table, such as INPUT, together with the rules of the whole table.
+
+    ``program`` is the command that changes the chain: ``nft``, or one of iptables' commands. ``chains`` has the
+    rules of every chain in ``table``. In nftables, ``table`` includes the family, as in ``inet filter``.
+    """
 
     program: str
     table: str
@@ -71,12 +82,12 @@ class BaseChain(NamedTuple):
 
 
 def address(text: str) -> int:
-    """An address as packets have it. Raises ValueError."""
+    """Converts an IPv4 address to the integer that a `Packet` uses. Raises ValueError."""
     return int(IPv4Address(text))
 
 
 def subnet(text: str) -> range:
-    """The addresses of a subnet, as matches have them. Raises ValueError."""
+    """Converts an IPv4 subnet to the range of integers that a `Match` uses. Raises ValueError."""
     network = IPv4Network(text, strict=False)
     return range(int(network.network_address), int(network.broadcast_address) + 1)
 
@@ -85,16 +96,20 @@ _LOOPBACK = subnet("127.0.0.0/8")
 
 
 def may_drop(chain: BaseChain, packet: Packet) -> bool:
-    """Whether the chain drops or rejects some packets of this kind."""
+    """Returns whether the chain may drop or reject some packets of this kind."""
     return RuleAction.DROP in _verdicts(chain, packet)
 
 
 def drops(chain: BaseChain, packet: Packet) -> bool:
-    """Whether the chain drops or rejects all packets of this kind."""
+    """Returns whether the chain certainly drops or rejects all packets of this kind."""
     return RuleAction.ACCEPT not in _verdicts(chain, packet)
 
 
 def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
+    """Returns every verdict that the base chain may give a packet of this kind, following jumps and applying the
+    chain's policy.
+    """
+
     @cache
     def walk(name: str) -> frozenset[RuleAction]:
         found: set[RuleAction] = set()
@@ -113,7 +128,9 @@ def _verdicts(base: BaseChain, packet: Packet) -> set[RuleAction]:
 
 
 def _matches(match: Match, packet: Packet) -> bool | None:
-    """None if that depends on something unknown."""
+    """Returns whether packets of this kind satisfy the match, or None if that cannot be decided. An address that
+    the packet does not specify is assumed not to be a loopback address.
+    """
     if match.field in packet:
         results = {any(_has(wanted, value) for wanted in match.values) for value in packet[match.field]}
         return results.pop() != match.is_negated if len(results) == 1 else None

@@ -1,4 +1,6 @@
-"""Keeps the host's firewall open between the host and its containers, and knows what it still blocks."""
+"""Keeps the host's firewall open between the host and its containers, and reports what the firewall still
+blocks.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -14,12 +16,14 @@ from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
 
-#: Between two passes, as a firewall may load its rules one by one.
+#: The pause between two passes. A firewall may load its rules one by one, and each change requests a pass.
 _PAUSE_S = 1.0
 
 
 class HostFirewall:
-    """Runs a pass after `resync`."""
+    """Adds the rules that containers need to the host's firewall, and records in ``faults`` what is still blocked.
+    It does so in a background pass, at the start and after each `resync`.
+    """
 
     def __init__(self, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None) -> None:
         self._clock = clock
@@ -30,22 +34,24 @@ class HostFirewall:
         self.faults: tuple[str, ...] = ()
 
     def start(self) -> None:
-        """Starts the passes."""
+        """Starts the background loop and requests a first pass over the firewall."""
         self._thread.start()
         self._passes.start()
         self.resync()
 
     async def stop(self) -> None:
-        """Ends the passes; the rules stay."""
+        """Stops the background loop. The added rules stay in the firewall."""
         await self._passes.stop()
         self._thread.stop()
 
     def resync(self) -> None:
-        """Has a pass begin soon."""
+        """Requests a pass over the firewall, which begins soon."""
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Runs a pass for ``network check``."""
+        """Adds missing firewall rules now, for ``network check``. Returns 0 as the number of compared entries, and
+        a finding for each fault that remains.
+        """
         await self._reconcile()
         advice = "'pyswarm doctor' on this host says what to allow"
         return 0, [Finding("rule", FAILED, f"{fault}: {advice}", repaired=False) for fault in self.faults]
