@@ -1,4 +1,4 @@
-"""The file with the access log of this host's proxy."""
+"""Writes and rotates the access log of this host's HTTPS proxy."""
 
 import os
 from collections.abc import Iterable
@@ -10,16 +10,19 @@ MAX_FILE_BYTES = 50 * 1024 * 1024
 
 
 class AccessLog:
-    """Keeps the newest entries in ``path``, and the ones before them in ``path.1``."""
+    """The proxy's access log, a file with one line of JSON for each request. When ``path`` reaches
+    ``max_file_bytes``, it is renamed to ``path.1``, which replaces the older entries there.
+    """
 
     def __init__(self, path: Path, max_file_bytes: int = MAX_FILE_BYTES) -> None:
         self._path = path
         self._max_file_bytes = max_file_bytes
 
     def append(self, lines: Iterable[bytes]) -> None:
-        """Writes the entries for lines of haproxy. Blocks, and raises OSError.
+        """Converts haproxy's log ``lines`` to JSON entries and appends them to the file, which is rotated if it is
+        full. Blocks, and raises OSError.
 
-        The file is opened each time, so users may move or delete it.
+        The file is opened for each call, so users may move or delete it.
         """
         entries = b"".join(map(access_entry, lines))
         with open(self._path, "ab", buffering=0, opener=_for_root_only) as file:

@@ -1,4 +1,6 @@
-"""Keeps a certificate that haproxy could not load out of its files, where it would stop haproxy for all names."""
+"""Validates certificates before they are written to haproxy's files. A single certificate that haproxy cannot load
+would stop it for all domains.
+"""
 
 import asyncio
 import base64
@@ -16,12 +18,14 @@ log = get_logger("proxy")
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----([A-Za-z0-9+/=\s]+)-----END \1-----")
 _LINE_CHARS = 64
-#: The object identifier rsaEncryption, in DER. Signatures by RSA have others.
+#: The object identifier rsaEncryption in DER, which marks an RSA key. RSA signatures have other identifiers.
 _RSA_KEY = bytes.fromhex("06092a864886f70d010101")
 
 
 class CertificateFilter:
-    """Checks each version of a certificate once."""
+    """Selects the certificates that haproxy can load. It remembers the refused versions, so that each version is
+    checked and logged only once.
+    """
 
     def __init__(self) -> None:
         self._refused: dict[str, str] = {}
@@ -29,8 +33,12 @@ class CertificateFilter:
     async def accept(
         self, offered: Mapping[str, str], present: Mapping[str, str]
     ) -> tuple[dict[str, str], dict[str, str]]:
-        """Takes the offered PEM and the present digest of each name. Returns the digests to serve, and the
-        PEMs of those that change. A name whose new certificate is refused keeps its present one."""
+        """Validates the new certificates among ``offered``, which maps domain names to PEM texts. ``present`` maps
+        names to the versions (digests) that are served now.
+
+        Returns the version to serve for each name, and the PEM texts of the certificates that change. A name whose
+        new certificate is refused keeps its present certificate.
+        """
         versions = {name: present[name] for name in offered if name in present}
         pems = {}
         self._refused = {name: version for name, version in self._refused.items() if name in offered}
@@ -55,9 +63,10 @@ def _has_rsa_key(pem: str) -> bool:
 
 
 def _loadable(pem: str) -> str:
-    """Returns the blocks of ``pem`` without comments, empty lines and carriage returns.
+    """Returns the PEM blocks of ``pem`` without comments, empty lines and carriage returns.
 
-    Raises ValueError unless OpenSSL accepts them as a server's chain and key. That takes a few milliseconds.
+    Raises ValueError unless OpenSSL accepts them as a server's certificate chain and key. The check takes a few
+    milliseconds.
     """
     lines = []
     for label, body in _BLOCK.findall(pem):

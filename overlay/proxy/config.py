@@ -1,12 +1,16 @@
-"""haproxy's files: its configuration, the map of routes and the list of certificates. Pure.
+"""Generates haproxy's files from a `ProxyState`: its configuration, its maps and the list of certificates. Pure.
 
-The files always say what the running haproxy was told at runtime, so it can be restarted from them at any time.
-What haproxy 2.6, 3.0 and 3.2 do not all have stands in a condition on the version.
+The rules:
 
-A request passes two frontends: ``web``, for clients, and through a unix socket ``tasks``, which chooses the task.
-With one, haproxy would answer a task's closed connection by closing the client's, or with HTTP/2's
-REFUSED_STREAM, and clients would then repeat a request that has run. Each request has its own connection between
-the two, as haproxy answers with 502 only if a connection is new. With 2.6, most GETs skip ``tasks``: see `direct`.
+- The files always include what the running haproxy was told at runtime, so it can be restarted from them at any
+  time.
+- Directives that haproxy 2.6, 3.0 and 3.2 do not all support are inside a condition on the version.
+- A request passes two frontends: ``web``, which accepts clients, and then, through a Unix socket, ``tasks``, which
+  chooses the task. With a single frontend, haproxy would answer a task's closed connection by closing the
+  client's, or with HTTP/2's REFUSED_STREAM, and clients would then retry a request that has already run.
+- Each request has its own connection between the two frontends, as haproxy answers with 502 only if a connection
+  is new.
+- With haproxy 2.6.12, most GET requests skip ``tasks``: see `direct`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,15 +27,16 @@ ROUTES_FILE = "routes.map"
 CERTIFICATE_LIST = "certificates.list"
 #: The stick table that counts each server's WebSockets.
 WEBSOCKETS_TABLE = "websockets"
-#: For the health checks of load balancers, which ask by address, or for a name of their own.
+#: The path that always answers 200, whatever the Host header says. It is for the health checks of load balancers,
+#: which ask by address, or for a name of their own.
 HEALTH_PATH = "/.well-known/pyswarm/health"
 
-#: The map's value for a name whose services all have a path.
+#: The value in the map of routes for the root of a name whose services all have a path.
 _NO_SERVICE = "-"
 #: How many trusted load balancers in a row are skipped in ``X-Forwarded-For``.
 _MAX_TRUSTED_HOPS = 4
-#: After a reload the new worker listens here, so old ones need not learn of new tasks. Workers of release 0.3 use
-#: this name too.
+#: The socket of the frontend ``tasks``. After a reload the new worker listens here, so old workers need not learn
+#: of new tasks. Workers of release 0.3 use this name too.
 _TASKS_SOCKET = f"unix@{SOCKETS_DIR}/handover"
 _TO_TASKS_SOCKET = f"unix@{SOCKETS_DIR}/to-tasks"
 _DIRECT = ".direct"
@@ -70,7 +75,7 @@ _CLIENT_DEFAULTS = (
     # A reload must not close a connection on which the client is just sending a request.
     "option idle-close-on-response",
 )
-# For both paths to a task.
+# These defaults apply to both paths to a task: the direct one, and the one through ``tasks``.
 _BACKEND_DEFAULTS = (
     "mode http",
     "balance roundrobin",
@@ -104,11 +109,13 @@ _ERRORS = {
     503: "Service Unavailable",
     504: "Gateway Timeout",
 }
-#: Marks the errors of ``tasks``, with the state in which haproxy ends such a request.
+#: The header that marks the errors of the frontend ``tasks``. Its value is haproxy's termination state for such a
+#: request.
 _FAILURE_HEADER = "pyswarm-failure"
 _NO_ANSWER, _FAILURES = "SH", {503: "SC", 504: "sH"}
-#: Stands for 502 between the frontends. haproxy repeats a request by its status alone, and a task's own 502 is
-#: an answer. 425 is "Too Early", which asks for a repetition also if a task sends it.
+#: The status that stands for 502 between the frontends. haproxy decides on a retry by the status alone, and a
+#: task's own 502 is an answer that must not be retried. 425 is "Too Early", which asks for a retry also if a task
+#: sends it.
 _REPEAT_STATUS = 425
 _RETRY_ONCE = ("retries 1", f"retry-on conn-failure empty-response junk-response {_REPEAT_STATUS}")
 
@@ -140,7 +147,8 @@ _FORWARDING_HEADERS = (
     "http-request add-header X-Forwarded-Host %[req.fhdr(host)]",
 )
 
-#: The segment "..", in each spelling that some server resolves: with it, a request could leave its route's path.
+#: Matches the path segment "..", in each spelling that some server resolves. With that segment, a request could
+#: leave its route's path.
 _PARENT_SEGMENT = r"(/|\\|%2f|%5c)(\.|%2e){2}($|/|\\|;|%2f|%5c|%3b)"
 
 # Without the two options, haproxy 2.6 keeps no connections to a server that was added at runtime. Idle ones are
@@ -151,7 +159,7 @@ _PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24
 
 
 def files(state: ProxyState) -> dict[str, str]:
-    """The text of each file but the certificates."""
+    """Returns the text of each file that haproxy needs, by file name, except for the certificates' PEM files."""
     excluded = exclusions(state.certificates)
     return {
         **{file: "".join(f"{key} {value}\n" for key, value in each.items()) for file, each in maps(state).items()},
@@ -167,7 +175,9 @@ def files(state: ProxyState) -> dict[str, str]:
 
 
 def maps(state: ProxyState) -> dict[str, dict[str, str]]:
-    """The entries of each map. A map comes after those that its values refer to."""
+    """Returns the entries of each of haproxy's map files, by file name. A map comes after the maps that its values
+    refer to.
+    """
     routes, backends = route_map(state), with_inherited_paths(state.backends)
     return {
         options.ALLOWED_FILE: options.allowed_map(backends.values()),
@@ -181,8 +191,11 @@ def maps(state: ProxyState) -> dict[str, dict[str, str]]:
 
 
 def route_map(state: ProxyState) -> dict[str, str]:
-    """Maps ``NAME/PATH/`` to ``BACKEND:SERVICE`` and its options, or to ``-:SERVICE:NAME`` for a redirect. Every
-    name has an entry for its root."""
+    """Returns the entries of haproxy's map of routes.
+
+    The map takes ``NAME/PATH/`` to ``BACKEND:SERVICE`` followed by the domain's options, or to ``-:SERVICE:NAME``
+    for a redirect. Every name has an entry for its root.
+    """
     routes: dict[str, str] = {}
     for number, backend in with_inherited_paths(state.backends).items():
         if backend.redirect:
@@ -196,39 +209,50 @@ def route_map(state: ProxyState) -> dict[str, str]:
 
 
 def backend_name(number: int) -> str:
-    """haproxy's name of a backend."""
+    """Returns haproxy's name for the backend with this number."""
     return f"b{number}"
 
 
 def backend_names(number: int) -> tuple[str, str]:
-    """The backend, and its counterpart on the direct path."""
+    """Returns the names of the two haproxy backends with this number: the regular backend, and its counterpart on
+    the direct path.
+    """
     return backend_name(number), f"{backend_name(number)}{_DIRECT}"
 
 
 def certificate_file(name: str) -> str:
-    """The file with a name's certificate. The name itself could be too long, or end in ``.key`` or ``.ocsp``."""
+    """Returns the relative path of the file with a domain name's certificate. The file is named by a digest, as
+    the name itself could be too long, or end in ``.key`` or ``.ocsp``.
+    """
     return f"certs/{digest(name)}.pem"
 
 
 def certificate_line(name: str, excluded: Sequence[str] = ()) -> str:
-    """A line of the list. It limits the certificate to this name, whichever others it is valid for."""
+    """Returns the line for a domain name in haproxy's certificate list. The line limits the certificate to this
+    name, whichever other names it is valid for. A wildcard's certificate is not shown for the ``excluded`` names.
+    """
     return f"{certificate_file(name)} {name} {name}." + "".join(f" !{each} !{each}." for each in excluded)
 
 
 def server_names(name: str) -> tuple[str, str]:
-    """A task is in its backend twice: as a server that is marked down when a connection fails, and as a backup
-    that never is. When all are down, as while the only task starts, requests are retried for a few seconds."""
+    """Returns the names of the two haproxy servers that stand for one task in its regular backend.
+
+    The first is marked down when a connection fails, and the second is a backup that never is. When all tasks are
+    down, as while the only task starts, requests are thus retried for a few seconds.
+    """
     return name, f"{name}.backup"
 
 
 def server_refs(key: ServerKey) -> tuple[str, str, str]:
-    """``BACKEND/SERVER`` for each of haproxy's servers that stand for this one."""
+    """Returns ``BACKEND/SERVER`` for each of the three haproxy servers that stand for one task: the server on the
+    direct path, the health-checked server, and the backup server.
+    """
     (backend, direct_backend), (checked, backup) = backend_names(key[0]), server_names(key[1])
     return f"{direct_backend}/{checked}", f"{backend}/{checked}", f"{backend}/{backup}"
 
 
 def server_lines(key: ServerKey, server: ProxyServer) -> dict[str, str]:
-    """The address and options for each of the `server_refs`."""
+    """Returns the address and options for each of a task's three haproxy servers, keyed by ``BACKEND/SERVER``."""
     source = f" source {server.source_addr}" if server.source_addr else ""
     common = f"{server.addr}:{server.port}{source} {_POOL}{' proto h2' if server.is_h2c else ''}"
     lines = f"{common} {_PASSIVE_CHECK} weight 0", f"{common} {_PASSIVE_CHECK}", f"{common} backup"
@@ -285,7 +309,9 @@ def _error(status: int) -> str:
 
 
 def _no_answer() -> str:
-    """Only a file can give an error another status."""
+    """Returns the content of the error file that the frontend ``tasks`` sends when a task gives no answer. It is a
+    502 page with the status 425, so that the request can be retried. Only a file can give an error another status.
+    """
     body = f"502 {_ERRORS[502]}\n"
     return (
         f"HTTP/1.1 {_REPEAT_STATUS} Too Early\n{_FAILURE_HEADER}: {_NO_ANSWER}\n"
@@ -299,9 +325,10 @@ def _section(title: str, *lines: str) -> Iterator[str]:
 
 
 def _web(settings: ProxySettings) -> Iterator[str]:
+    """Yields the configuration lines of the frontend ``web``, which accepts clients' connections."""
     yield f"bind {HTTP_BIND}"
     yield f"bind {HTTPS_BIND} ssl crt-list {CERTIFICATE_LIST} strict-sni alpn h2,http/1.1"
-    # Half of what the descriptors allow: the other frontends need connections too.
+    # This is half of what the descriptors allow, as the other frontends need connections too.
     yield "maxconn 50000"
     yield from log_lines(settings.access_log)
     yield from _client(settings.trusted_proxies)
@@ -336,6 +363,9 @@ def _web(settings: ProxySettings) -> Iterator[str]:
 
 
 def _tasks(settings: ProxySettings) -> Iterator[str]:
+    """Yields the configuration lines of the frontend ``tasks``, which applies a domain's options and chooses the
+    backend.
+    """
     yield f"bind {_TASKS_SOCKET} mode 600"
     yield from _FIND_ROUTE
     yield f"http-response track-sc0 srv_name table {WEBSOCKETS_TABLE} if {{ status 101 }}"
@@ -348,7 +378,9 @@ def _tasks(settings: ProxySettings) -> Iterator[str]:
 
 
 def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
-    """Sets ``txn.client`` to the client's address, and the condition ``secure`` to whether it uses HTTPS."""
+    """Yields the haproxy rules that set ``txn.client`` to the client's address, and the ACL ``secure`` to whether
+    the client uses HTTPS. Forwarding headers are believed only from ``trusted_proxies``.
+    """
     yield "http-request set-var(txn.client) src"
     if not trusted_proxies:
         yield "acl secure ssl_fc"
@@ -358,7 +390,8 @@ def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
     yield "http-request set-var(txn.scheme) ssl_fc,iif(https,http)"
     yield "http-request set-var(txn.scheme) req.hdr(x-forwarded-proto,-1),lower if trusted"
     yield "acl secure var(txn.scheme) -m str https wss"
-    # haproxy sees no comma within quotes, so with an open one a client could hide the address that is appended.
+    # haproxy sees no comma within quotes, so with an unclosed quote a client could hide the address that is
+    # appended.
     yield r"""http-request replace-header x-forwarded-for '^.*"([^"]*)$' 'unknown\1' if trusted"""
     # hdr_ip reads IPv4 with or without a port, but IPv6 only without brackets.
     yield r"http-request replace-value x-forwarded-for '^\[([0-9A-Fa-f:.]+)\](:[0-9]+)?$' '\1' if trusted"
@@ -371,7 +404,9 @@ def _client(trusted_proxies: tuple[str, ...]) -> Iterator[str]:
 
 
 def _servers(state: ProxyState, number: int, backend: str) -> Iterator[str]:
-    """The lines for the tasks in one of the `backend_names`."""
+    """Yields the ``server`` lines for the tasks in ``backend``, which is one of the two `backend_names` of
+    ``number``. Withdrawn servers are included as disabled.
+    """
     serving = state.backends[number].servers if number in state.backends else {}
     withdrawn = {name: each.server for name, each in state.withdrawn.get(number, {}).items()}
     for name, server in (serving | withdrawn).items():

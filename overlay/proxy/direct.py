@@ -1,7 +1,10 @@
-"""The direct path, on which a GET or HEAD goes from the clients' frontend straight to a task. Pure.
+"""Generates haproxy's configuration for the direct path, on which a GET or HEAD request goes from the clients'
+frontend straight to a task. Pure.
 
-Each service has a second backend for it. There a rule chooses the task. The one retry takes the second pass, as
-does each request whose task is down or withdrawn.
+- Only haproxy 2.6.12 uses the direct path, and only for requests without a body to routes without options.
+- Each service has a second backend for the direct path, in which a rule chooses the task.
+- The single retry takes the regular path through the frontend ``tasks``, as does each request whose task is down
+  or withdrawn.
 """
 
 from collections.abc import Iterator, Mapping
@@ -14,14 +17,14 @@ from pyswarm.overlay.proxy.state import ProxyBackend
 #: Maps a route to the number of its tasks, and ``ROUTE/INDEX`` to a task's server. The key is the route's whole
 #: value, so a route stops matching at the moment that it gets an option.
 TASKS_FILE = "direct.map"
-#: Counts each route's requests, for round robin.
+#: The stick table that counts each route's requests, for round robin.
 TABLE = "round_robin"
 TABLE_LINE = "stick-table type string size 100k expire 24h store gpc0"
 #: The condition, after `CLIENT_RULES`, that a request takes the direct path.
 IS_DIRECT = "{ var(txn.server) -m found }"
 
-# Debian 12's release. Later ones close the client's connection, and do not retry, when the sessions of a lost
-# task are shut down.
+# The condition for the haproxy release of Debian 12. Later releases close the client's connection, and do not
+# retry, when the sessions of a lost task are shut down.
 _IF_RELEASE_RETRIES = ".if version_atleast(2.6.12) && version_before(2.6.13)"
 _HAS_TASKS = "{ var(txn.tasks) -m found }"
 _COUNT_TASKS = f"http-request set-var(txn.tasks) var(txn.route),map_str({TASKS_FILE}) if METH_GET"
@@ -30,7 +33,8 @@ _CHOOSE_TASK = (
     f"http-request set-var(txn.index) sc1_inc_gpc0,mod(txn.tasks) if {_HAS_TASKS}",
     f"http-request set-var(txn.server) var(txn.route),concat(/,txn.index),map_str({TASKS_FILE}) if {_HAS_TASKS}",
 )
-#: For the clients' frontend. A worker from before a reload hears of no changes.
+#: The rules for the clients' frontend. A stopping worker from before a reload does not take the direct path, as it
+#: is not told of changes.
 CLIENT_RULES = (
     _IF_RELEASE_RETRIES,
     f"{_COUNT_TASKS} !{{ stopping }} !{{ req.hdr(upgrade) -m found }} !{{ req.hdr(transfer-encoding) -m found }}"
@@ -41,16 +45,17 @@ CLIENT_RULES = (
     *_CHOOSE_TASK,
     ".endif",
 )
-#: For the frontend ``tasks``. It goes on with the same count, so a retry gets the next task. Every release
-#: loads the map, or it would refuse the commands that change it.
+#: The rules for the frontend ``tasks``. It continues the same count, so a retry gets the next task. Every release
+#: loads the map, or it would refuse the commands that change the map.
 TASK_RULES = (_COUNT_TASKS, _IF_RELEASE_RETRIES, *_CHOOSE_TASK, ".endif")
 
 
 def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
-    """The lines of a direct backend, before its tasks, which have no weight.
+    """Yields the configuration lines of a backend on the direct path that precede its tasks' servers. Those
+    servers have no weight, so only a rule can choose them.
 
-    haproxy counts a failed connection as the one retry. Such a request has not run yet, so it goes to
-    ``retrying_socket``, where it has another.
+    haproxy counts a failed connection as the single retry. Such a request has not run yet, so it goes to
+    ``retrying_socket``, where it gets another retry.
     """
     new_connection = "pool-max-conn 0 max-reuse 0"
     yield _IF_RELEASE_RETRIES
@@ -68,7 +73,12 @@ def backend_lines(tasks_socket: str, retrying_socket: str) -> Iterator[str]:
 
 
 def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
-    """The entries of `TASKS_FILE`, for backends by their value in the map of routes."""
+    """Returns the entries of the map by which the direct path chooses a task: each route's number of tasks, and
+    the server for each index.
+
+    ``backends`` is keyed by each backend's value in the map of routes. Backends with options, with h2c tasks or
+    without tasks are left out.
+    """
     entries = {}
     for route, backend in backends.items():
         # The direct path applies no option. Redirects are routes of their own.

@@ -1,7 +1,8 @@
-"""Decides what the host tells the leader about the requests of withdrawn tasks. Pure.
+"""Decides what this host reports to the leader about withdrawn tasks that still have requests in flight. Pure.
 
-The leader stops a task once all hosts have reported its withdrawal as applied, and none names it as draining. The
-report itself waits a moment for the task's requests, as a leader of release 0.3 knows nothing else.
+- The leader stops a task once all hosts have reported its withdrawal as applied, and no host names it as draining.
+- The report of the withdrawal itself waits up to `SHORT_DRAIN_S` for the task's requests, as a leader of release
+  0.3 knows nothing of draining tasks.
 """
 
 from collections import deque
@@ -13,9 +14,10 @@ from pyswarm.overlay.etcd.model import Synced
 from pyswarm.overlay.proxy import hold
 from pyswarm.overlay.proxy.state import ProxyState, ServerKey, holding
 
-#: The leader waits 5 s for the reports of all hosts.
+#: How long a report waits for requests in flight. The leader waits 5 s for the reports of all hosts.
 SHORT_DRAIN_S = 3.0
-#: Leaves room for the requests that come while the next task starts.
+#: From this many held requests on, replacing a service's task is urgent. The value leaves room for the requests
+#: that come while the next task starts.
 URGENT_HELD = hold.MAX_HELD_PER_SERVICE // 2
 
 
@@ -26,17 +28,22 @@ class _Write(NamedTuple):
 
 
 class Drains:
-    """The writes that are in effect and not reported yet, oldest first."""
+    """A queue of the leader's state updates (writes) that the proxy has applied and that are not yet reported as
+    applied. An update waits briefly for the requests of the servers that it withdrew.
+    """
 
     def __init__(self) -> None:
         self._writes: deque[_Write] = deque()
 
     def add(self, synced: Synced | None, withdrawn: Iterable[ServerKey], now_s: float) -> None:
-        """Notes a write that has taken effect, and the servers that it withdrew."""
+        """Queues a state update that the proxy has applied, with the servers that the update withdrew."""
         self._writes.append(_Write(synced, frozenset(withdrawn), now_s + SHORT_DRAIN_S))
 
     def finish(self, busy: Collection[ServerKey], now_s: float) -> list[Synced | None]:
-        """Removes and returns the writes that can be reported while the servers in ``busy`` have requests."""
+        """Removes and returns, oldest first, the queued updates that can be reported as applied now: those that
+        withdrew none of the ``busy`` servers, or whose deadline has passed. It stops at the first update that
+        still has to wait.
+        """
         finished = []
         while self._writes and (self._writes[0].withdrawn.isdisjoint(busy) or now_s >= self._writes[0].deadline_s):
             finished.append(self._writes.popleft().synced)
@@ -44,7 +51,9 @@ class Drains:
 
 
 def being_replaced(state: ProxyState) -> set[ServerKey]:
-    """The withdrawn servers whose tasks may still run, in the backends that hold requests."""
+    """Returns the withdrawn servers whose tasks may still run, in the backends that hold new requests until a
+    replacement is ready.
+    """
     return {
         (number, name)
         for number in holding(state)
@@ -54,8 +63,12 @@ def being_replaced(state: ProxyState) -> set[ServerKey]:
 
 
 def draining_tasks(state: ProxyState, busy: Iterable[ServerKey], held: Mapping[int, int]) -> frozenset[str]:
-    """The ids of the tasks that the leader is to wait for, and with a mark those that held requests wait for. The
-    leader weighs the two, as they may be on different hosts. ``held`` counts each backend's held requests."""
+    """Returns the IDs of the withdrawn tasks that this host reports to the leader as draining.
+
+    A plain ID means that the task is ``busy`` with requests, and the leader should wait before stopping it. An ID
+    followed by `AWAITED_MARK` or `URGENT_MARK` means that held requests wait for the task's replacement. The
+    leader weighs the two, as they may come from different hosts. ``held`` counts each backend's held requests.
+    """
     marked = [(key, "") for key in busy] + [
         ((number, name), URGENT_MARK if held[number] >= URGENT_HELD else AWAITED_MARK)
         for number, name in being_replaced(state)

@@ -1,4 +1,4 @@
-"""What gRPC needs of haproxy besides HTTP/2 to the task. Pure."""
+"""Defines the Lua script and the haproxy rules that gRPC needs in addition to HTTP/2 to the task. Pure."""
 
 from pyswarm.overlay.proxy.options import DEFAULT_TIMEOUT, option_of_route
 
@@ -17,10 +17,12 @@ core.register_action("grpc_error", {"http-res"}, function(txn)
   txn:done(reply)
 end)
 """
-#: For the frontend that chooses the task, after its other rules.
+#: The rule that runs the script on a gRPC error. It goes into the frontend that chooses the task, after its other
+#: rules.
 TASK_RULE = "http-response lua.grpc_error if { res.ver -m str 2.0 } { res.hdr(grpc-status) -m found }"
 
-#: For the clients' frontend. Later releases than 2.6 would end a silent stream like an upload that pauses.
+#: The rules that extend the client timeout of gRPC requests, for the clients' frontend. Releases after 2.6 would
+#: end a silent stream like an upload that pauses.
 CLIENT_RULES = (
     ".if version_atleast(2.9)",
     "acl grpc req.hdr(content-type) -m beg application/grpc",

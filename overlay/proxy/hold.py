@@ -1,7 +1,9 @@
-"""How haproxy holds the requests of a service whose only tasks are being replaced. Pure.
+"""Generates the haproxy configuration that holds (delays) the requests of a service while its only tasks are being
+replaced. Pure.
 
-Each backend has a backup server that leads to ``listen hold``, and is enabled only meanwhile. So a request that is
-still trying a task that has crashed gets there too. It waits until that server is disabled, and is routed again.
+Each backend has a backup server that leads to ``listen hold``, and that is enabled only during the replacement. So
+a request that is still retrying a crashed task gets there too. A held request waits until that server is disabled,
+at most `HOLD_S`, and is then routed again or, after the timeout, answered with 503.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,7 +13,7 @@ from pyswarm.overlay.proxy.names import SOCKETS_DIR
 SERVER = "hold"
 SCRIPT_FILE = "hold.lua"
 HOLD_S = 30
-#: A held request takes about 100 KB.
+#: The limits on held requests, for one service and in all. A held request takes about 100 KB.
 MAX_HELD_PER_SERVICE, MAX_HELD = 500, 2000
 
 #: The condition, in a backend, that it holds new requests.
@@ -24,8 +26,9 @@ _SOCKET = f"unix@{SOCKETS_DIR}/hold"
 CLIENTS_TABLE = "clients"
 CLIENTS_TABLE_LINE = "stick-table type integer size 100k expire 10s store conn_cur"
 _NUMBER_HEADER = "pyswarm-request"
-#: For the frontend that chooses the task. No task is to see the number, but a request that tries one may be held
-#: later, when no rule runs any more. So `SERVER` gets it as the client's IPv4 address, in the PROXY protocol.
+#: The rules for the frontend that chooses the task. Tasks must not see the request's number, but a request that
+#: tries a task may be held later, when no rule runs any more. So `SERVER` gets the number as the client's IPv4
+#: address, in the PROXY protocol.
 TASK_RULES = (
     f"http-request set-src req.hdr_val({_NUMBER_HEADER})",
     "http-request set-dst src",
@@ -56,23 +59,31 @@ end)
 
 
 def client_rules(*, unless: str) -> Iterator[str]:
-    """For the clients' frontend. ``unless`` is a condition for requests that have no body and need no number."""
+    """Yields the rules for the clients' frontend that give each request a random number and track it in a stick
+    table, so that a held request can be ended when its client leaves.
+
+    ``unless`` is the haproxy condition for requests that have no body and need no number.
+    """
     yield f"http-request del-header {_NUMBER_HEADER}"
     yield f"http-request add-header {_NUMBER_HEADER} %[rand(2147483647)] unless {unless}"
     yield f"http-request track-sc0 req.hdr_val({_NUMBER_HEADER}) table {CLIENTS_TABLE} unless {unless}"
 
 
 def server_line(*, enabled: bool) -> str:
-    """The line for each backend."""
+    """Returns the ``server`` line by which a backend passes requests to ``listen hold``, where they wait. The
+    server is disabled unless ``enabled``.
+    """
     line = f"server {SERVER} {_SOCKET} backup send-proxy-v2 maxconn 100000 pool-max-conn 0"
     return line if enabled else f"{line} disabled"
 
 
 def listen_lines(find_route: Iterable[str], tasks_socket: str) -> Iterator[str]:
-    """The lines of ``listen hold``. ``find_route`` are the rules that set ``txn.route``."""
+    """Yields the configuration lines of the section ``listen hold``, in which requests wait for a ready task and
+    are then passed to ``tasks_socket``. ``find_route`` are the rules that set ``txn.route``.
+    """
     yield f"bind {_SOCKET} mode 600 accept-proxy"
     yield "option http-server-close"
-    # The service's own timeouts hold before and after this.
+    # The service's own timeouts apply before and after this section.
     yield from ("timeout server 24d", "timeout tunnel 24d")
     yield "stick-table type string size 100k expire 1s store conn_cur"
     yield from find_route

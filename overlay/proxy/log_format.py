@@ -1,8 +1,9 @@
-"""The line that haproxy logs for each request, from which metrics and access log are made. Pure.
+"""Defines and parses the line that haproxy logs for each request, from which the metrics and the access log are
+made. Pure.
 
-A line begins with service, status, duration, and the termination states of both frontends. With the access log on,
-a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and each reload resets
-them.
+A line begins with a summary: service, status, duration, and the termination states of both frontends. With the
+access log on, a tab and the details follow. haproxy's own statistics would not do: they have no histogram, and
+each reload resets them.
 """
 
 import re
@@ -16,26 +17,31 @@ import msgspec
 from pyswarm.common.types import timestamp
 from pyswarm.overlay.proxy import hold
 
-#: Writes to a pipe of up to 4096 bytes are atomic, so the lines of old and new workers never mix.
+#: The longest line that haproxy logs. Writes of up to 4096 bytes to a pipe are atomic, so the lines of old and new
+#: workers never mix.
 _MAX_LINE_BYTES = 4000
 #: What haproxy logs for a value that a request lacks.
 _MISSING = ("-", "<NOSRV>", "<BADREQ>")
 #: nginx's code for a request that the client abandoned before the response.
 ABANDONED = 499
-#: The termination states in which haproxy logs such a request as 503 or 400. In others it has no status.
+#: The termination states in which haproxy logs an abandoned request as 503 or 400. In other states such a request
+#: has no status.
 _ABANDONED_STATES = (b"CC", b"CH")
 #: The termination states of a connection to a task that was refused or has timed out.
 _UNCONNECTED_STATES = (b"SC", b"sC")
 #: The first letters of the termination states in which the clients' frontend has answered by itself.
 _OWN_ANSWER_STATES = (b"L", b"P")
-#: The protection of a domain answers with these in the second frontend, so they look like the answers of a task.
+#: The statuses with which a domain's allowlist or password check refuses a request. They come from the second
+#: frontend, so they look like the answers of a task.
 _PROTECTION_STATUSES = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.TOO_MANY_REQUESTS)
 _SERVER_HEADER = "pyswarm-server"
 
 _SUMMARY_FORMAT = "%[var(txn.service)] %ST %Ta %ts%[var(txn.failure),url_enc]"
-#: A worker that was started by release 0.4 logs no state, and one of release 0.5 only the first.
+#: Matches a line's summary. A worker that was started by release 0.4 logs no termination state, and one of release
+#: 0.5 only the first.
 _SUMMARY = re.compile(rb"([\w.-]+) (-1|\d{1,3}) (-1|\d+)(?: ([A-Za-z-]{2})(\S*))?")
-#: Only the last field can contain spaces, so a client cannot shift the others.
+#: The format of a line's details. Only the last field can contain spaces, so a client cannot shift the other
+#: fields.
 _DETAILS_FORMAT = (
     "%[date(0,ms)] %ci %[var(txn.client)] %B %[var(txn.log_server),url_enc] %ts%[var(txn.failure),url_enc] %HV %HM"
     " %[var(txn.log_host),url_enc] %HPO%HQ %[var(txn.log_agent)]"
@@ -53,7 +59,9 @@ class TaskConnection(Enum):
 
 
 class LoggedRequest(NamedTuple):
-    """A request that has ended. ``service`` is empty if its domain is no service's."""
+    """The summary of a finished request, as haproxy has logged it. ``service`` is empty if the request matched no
+    service.
+    """
 
     service: str
     status: int
@@ -62,7 +70,9 @@ class LoggedRequest(NamedTuple):
 
 
 def log_lines(access_log: bool) -> tuple[str, ...]:
-    """The lines for the clients' frontend, which sets ``txn.service``, ``txn.client`` and ``txn.failure``."""
+    """Returns the configuration lines that make the clients' frontend log each request, with details if
+    ``access_log`` is true. That frontend has to set ``txn.service``, ``txn.client`` and ``txn.failure``.
+    """
     common = (f"log stdout len {_MAX_LINE_BYTES} format raw local0 info", "option dontlognull")
     if not access_log:
         return (*common, f'log-format "{_SUMMARY_FORMAT}"')
@@ -79,14 +89,20 @@ def log_lines(access_log: bool) -> tuple[str, ...]:
 
 
 def task_log_lines(access_log: bool) -> tuple[str, ...]:
-    """The lines for the frontend that chooses the task. A request that was held passes it twice."""
+    """Returns the configuration lines by which the frontend that chooses the task names the chosen server in a
+    response header, for the access log. Returns none without ``access_log``.
+
+    A request that was held passes that frontend twice, so the server that holds requests is not named.
+    """
     if not access_log:
         return ()
     return (f"http-after-response set-header {_SERVER_HEADER} %s unless {{ srv_name -m str {hold.SERVER} }}",)
 
 
 def parse_summary(text: bytes) -> LoggedRequest | None:
-    """Parses a line up to its tab; None for haproxy's other messages."""
+    """Parses the summary of a request, which is the part of haproxy's log line before the tab. Returns None for
+    haproxy's other messages.
+    """
     found = _SUMMARY.fullmatch(text)
     if found is None:
         return None
@@ -98,6 +114,9 @@ def parse_summary(text: bytes) -> LoggedRequest | None:
 
 
 def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnection:
+    """Returns whether the proxy connected to a task for a request, judged by its status and the termination states
+    of both frontends.
+    """
     is_unconnected = state in _UNCONNECTED_STATES or second_state in _UNCONNECTED_STATES
     if is_unconnected and status == HTTPStatus.SERVICE_UNAVAILABLE:
         return TaskConnection.FAILED
@@ -107,7 +126,9 @@ def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnectio
 
 
 def access_entry(line: bytes) -> bytes:
-    """The access log's line of JSON for a line of haproxy; empty if that has no details."""
+    """Converts a log line of haproxy to a JSON line for the access log. Returns empty bytes if the line has no
+    details or cannot be parsed.
+    """
     head, _, tail = line.partition(b"\t")
     summary, details = parse_summary(head), _DETAILS.fullmatch(tail.decode(errors="backslashreplace"))
     if summary is None or details is None:

@@ -1,22 +1,25 @@
-"""haproxy's side of basic authentication. Pure.
+"""Defines the haproxy rules and the Lua script for HTTP basic authentication. Pure.
 
-haproxy's own check would compute a slow hash for each request, in a thread that all domains share. Instead it asks
-the daemon (`overlay.proxy.passwords`) without blocking, and remembers the credentials that were right.
+haproxy's own check would compute a slow hash for each request, in a thread that all domains share. Instead haproxy
+asks the daemon (`overlay.proxy.passwords`) without blocking, and remembers the credentials that were right.
 """
 
 from enum import StrEnum
 
 SCRIPT_FILE = "logins.lua"
-#: In the daemon's run directory, which is above haproxy's.
+#: The socket on which the daemon checks passwords. It is in the daemon's run directory, the parent of haproxy's
+#: directory.
 PASSWORDS_SOCKET = "proxy-passwords.sock"
 #: The daemon answers within this time.
 ANSWER_TIMEOUT_S = 20
-#: Of the header ``Authorization``.
+#: The longest ``Authorization`` header that is checked.
 MAX_CREDENTIALS_BYTES = 1024
 
 
 class LoginVerdict(StrEnum):
-    """The daemon's answer to the line ``SECRET CLIENT CREDENTIALS``, which has the header in base64."""
+    """The result of a password check, which the daemon sends to haproxy. haproxy asks with the line ``SECRET
+    CLIENT CREDENTIALS``, in which the last field is the ``Authorization`` header in base64.
+    """
 
     RIGHT = "right"
     WRONG = "wrong"
@@ -72,7 +75,8 @@ TABLE_LINE = "stick-table type binary len 32 size 100k expire 24h"
 _PROTECTED = "{ var(txn.secret) -m found }"
 _IS_RIGHT = f"{{ var(txn.verdict) -m str {LoginVerdict.RIGHT} }}"
 _UNCHECKED = "{ var(txn.login) -m found } !{ var(txn.verdict) -m found }"
-#: They need ``txn.client``, ``txn.secret``, and in ``txn.users`` something that changes with the secret.
+#: The rules that demand and check a password. They need ``txn.client``, ``txn.secret``, and in ``txn.users`` a
+#: value that changes with the secret.
 LOGIN_RULES = (
     # Of two such headers, the task might believe the other.
     f"http-request set-var(txn.credentials) req.fhdr(authorization),base64 if {_PROTECTED}"

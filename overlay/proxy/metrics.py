@@ -28,7 +28,9 @@ class _Requests:
 
 
 class RequestMetrics(Collector):
-    """Counts requests in batches, which the library's histogram cannot."""
+    """A Prometheus collector of the proxy's request counts and durations, by service. It can count many equal
+    requests at once, which the library's own histogram cannot.
+    """
 
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         self._codes: Counter[str] = Counter()
@@ -39,7 +41,7 @@ class RequestMetrics(Collector):
             collectors.register(self)
 
     def add(self, request: LoggedRequest, count: int) -> None:
-        """Counts ``count`` equal requests."""
+        """Adds ``count`` requests with the same service, status and duration to the metrics."""
         # A task can respond with any three digits, and each would be a series.
         code = str(request.status) if request.status in _KNOWN_CODES else f"{request.status // 100}xx"
         self._codes[code] += count
@@ -54,11 +56,13 @@ class RequestMetrics(Collector):
             service.total_ms += request.duration_ms * count
 
     def retain(self, services: Collection[str]) -> None:
-        """Forgets all services but those with these names."""
+        """Drops the metrics of all services whose names are not in ``services``."""
         self._services = {name: counts for name, counts in self._services.items() if name in services}
 
     def totals(self) -> dict[str, RequestCounts]:
-        """Returns how the requests have ended so far, by the name of their service."""
+        """Returns, by service name, how many requests there have been so far: in all, with a 5xx status, and with
+        a successful or failed connection to a task.
+        """
         return {
             name: RequestCounts(
                 total=service.codes.total(),
@@ -70,7 +74,7 @@ class RequestMetrics(Collector):
         }
 
     def collect(self) -> Iterable[Metric]:
-        """Called by Prometheus."""
+        """Returns the current request metrics. The Prometheus client calls this for each scrape."""
         everything = CounterMetricFamily(
             "pyswarm_proxy_requests_total", "Requests to the proxy, also for unknown domains", labels=("code",)
         )

@@ -1,4 +1,5 @@
-"""What haproxy's configuration and its process agree on. Pure.
+"""Defines the file names, socket paths and environment variables that haproxy's configuration shares with the code
+that runs haproxy. Pure.
 
 Paths are relative to the proxy's directory, which is haproxy's working directory.
 """

@@ -1,7 +1,9 @@
-"""A domain's options in haproxy: the rules that apply them, and the entries of maps that the rules read. Pure.
+"""Generates the haproxy rules and map entries that apply a domain's options: allowlist, password, sticky sessions
+and timeout. Pure.
 
-The rules are the same for all services, so no option needs a reload. A service's options are part of its route in
-the map of routes: they change together with it, and no request finds a route without them.
+- The rules are the same for all services, so changing an option needs no reload.
+- A service's options are part of its value in the map of routes. So they change together with the route, and no
+  request finds a route without its options.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -12,7 +14,8 @@ from pyswarm.overlay.proxy import hold
 from pyswarm.overlay.proxy.logins import LOGIN_RULES
 from pyswarm.overlay.proxy.state import ProxyBackend, digest
 
-#: Has ``LIST:LENGTH:PREFIX`` for each allowed network, with the address in hexadecimal digits.
+#: The map of allowlists. It has ``LIST:LENGTH:PREFIX`` for each allowed network, with the address in hexadecimal
+#: digits.
 ALLOWED_FILE = "allowed.map"
 #: Maps ``TASK:BACKEND`` to the task's server, for sticky services.
 STICKY_FILE = "sticky.map"
@@ -27,8 +30,8 @@ _TUNNEL_TIMEOUT_S = 3600
 #: The variables that the rules get from a route's options, in the order of `route_options`.
 _FIELDS = ("allow", "secret", "users", "cookie", "timeout_s")
 
-#: A path that a task may take for a protected one, such as ``/%61dmin`` or ``//Admin``, gets the protected route.
-#: Else the service of a shorter path, often the same application, would serve it to everybody.
+#: The rules that send other spellings of a protected path, such as ``/%61dmin`` or ``//Admin``, to the protected
+#: route. Otherwise the service of a shorter path, often the same application, would serve that path to everybody.
 PROTECT_SPELLINGS = (
     f"acl has_protected_path var(txn.name),concat(/),map_str({PROTECTED_PATHS_FILE}) -m found",
     "http-request set-var(txn.plain_path)"
@@ -62,7 +65,8 @@ _STICKY = (
     ' "%[var(txn.cookie)]=%[srv_name,field(1,.)]; Path=/; Secure; HttpOnly; SameSite=None"'
     " if { var(txn.cookie) -m found } { srv_name -m sub . } !{ srv_name,field(1,.),strcmp(txn.task) eq 0 }",
 )
-#: For each backend that has tasks. A server that is down or withdrawn is not used.
+#: The rules that apply sticky sessions and timeouts in each backend. A server that is down or withdrawn is not
+#: used.
 BACKEND_RULES = (
     "use-server %[var(txn.server)] if { var(txn.server) -m found }",
     "http-request set-timeout server var(txn.timeout_s),mul(1000) if { var(txn.timeout_s) -m found }",
@@ -75,13 +79,16 @@ BACKEND_RULES = (
 
 
 def option_of_route(field: str) -> str:
-    """The expression for one of the options in ``txn.route``."""
+    """Returns the haproxy expression that extracts the option ``field`` from the route in ``txn.route``."""
     return f"var(txn.route),field(2,=),field({_FIELDS.index(field) + 1},/)"
 
 
 def task_rules() -> Iterator[str]:
-    """For the frontend that chooses the task, once it has set ``txn.route``. The clients' frontend cannot have
-    them: after a reload, that of an old worker hears of no changes."""
+    """Yields the haproxy rules that read a route's options and apply its allowlist, password and sticky sessions.
+
+    They go into the frontend that chooses the task, after it has set ``txn.route``. The clients' frontend cannot
+    have them, because after a reload an old worker's frontend is not told of changes.
+    """
     yield "acl has_options var(txn.route) -m sub ="
     for field in _FIELDS:
         yield f"http-request set-var(txn.{field},ifnotempty) {option_of_route(field)} if has_options"
@@ -90,7 +97,9 @@ def task_rules() -> Iterator[str]:
 
 
 def route_options(backend: ProxyBackend, passwords: Mapping[str, Mapping[str, str]]) -> str:
-    """The end of the backend's value in the map of routes."""
+    """Encodes a backend's domain options as the suffix of its value in the map of routes. Returns an empty string
+    if it has no allowlist, password, sticky sessions or timeout.
+    """
     options = backend.options
     fields = (
         _list_name(options.allow) if options.allow else "",
@@ -104,12 +113,14 @@ def route_options(backend: ProxyBackend, passwords: Mapping[str, Mapping[str, st
 
 
 def allowed_map(backends: Iterable[ProxyBackend]) -> dict[str, str]:
-    """The entries of `ALLOWED_FILE`."""
+    """Returns the entries of the haproxy map that holds the address allowlists of all ``backends``."""
     return {key: _NONE for backend in backends for key in _allowed_keys(backend.options.allow)}
 
 
 def sticky_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
-    """The entries of `STICKY_FILE`, for backends by their name."""
+    """Returns the entries of the haproxy map that takes ``TASK:BACKEND`` to the task's server, for backends with
+    sticky sessions. ``backends`` is keyed by backend name.
+    """
     return {
         f"{server.task_id}:{name}": server_name
         for name, backend in backends.items()
@@ -119,7 +130,12 @@ def sticky_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
 
 
 def protected_paths_map(backends: Iterable[ProxyBackend], routes: Mapping[str, str]) -> dict[str, str]:
-    """The entries of `PROTECTED_PATHS_FILE`, from those of the map of routes."""
+    """Returns the entries of the haproxy map by which other spellings of a protected path find the protected
+    route. ``routes`` are the entries of the map of routes.
+
+    The map has, in lower case, all routes of each name that has both a protected route and a route with a path.
+    Unprotected routes have the value ``-``.
+    """
     protected = [domain for backend in backends if backend.options.is_protected for domain in backend.domains]
     names = {domain.name for domain in protected}
     names &= {key.partition("/")[0] for key in routes if key.count("/") > 1}
@@ -134,7 +150,12 @@ def _list_name(networks: tuple[str, ...]) -> str:
 
 @lru_cache(maxsize=1024)
 def _allowed_keys(networks: tuple[str, ...]) -> tuple[str, ...]:
-    """haproxy's lists of addresses cannot be chosen by a variable, but a prefix of text can begin with one."""
+    """Returns the map keys for one allowlist: the list's name followed by a hexadecimal address prefix, with one
+    or more keys for each network.
+
+    Addresses are matched as text because a variable cannot choose one of haproxy's address lists, but can supply
+    the beginning of a text prefix.
+    """
     name, keys = _list_name(networks), []
     for network in map(ip_network, networks):
         digits = -(-network.prefixlen // 4)

@@ -1,7 +1,8 @@
 """Checks the passwords that haproxy asks about (`overlay.proxy.logins`).
 
-One thread computes all hashes. Secrets take turns in it, and so do the clients of each secret: one who guesses
-delays another's login by about one hash. With a lower priority, it could starve while it holds the GIL.
+One thread computes all hashes. Secrets take turns in that thread, and so do the clients of each secret. So a
+client that guesses passwords delays another client's login by about one hash. The thread has normal priority: with
+a lower one, it could starve while it holds the GIL.
 """
 
 import asyncio
@@ -22,13 +23,13 @@ from pyswarm.overlay.proxy.logins import ANSWER_TIMEOUT_S, PASSWORDS_SOCKET, Log
 from pyswarm.overlay.proxy.state import digest
 from pyswarm.overlay.types.proxy import PROXY_UID
 
-#: How many checks may wait.
+#: How many checks may wait, for one client and for one secret.
 MAX_OF_CLIENT, MAX_OF_SECRET = 128, 512
-#: The time of SHA-crypt grows with the password's length.
+#: The longest password that is checked, as the time of SHA-crypt grows with the password's length.
 _MAX_PASSWORD_BYTES = 256
-#: The requests of a page come at once, all with the same credentials.
+#: How many recent results are cached. The requests of a page come at once, all with the same credentials.
 _MAX_RECENT = 1024
-#: More than ``struct crypt_data`` has in any C library.
+#: The size of the buffer for ``crypt_r``: more than ``struct crypt_data`` takes in any C library.
 _CRYPT_DATA_BYTES = 256 * 1024
 
 
@@ -39,7 +40,9 @@ class _Queue:
 
 
 class PasswordChecker:
-    """``passwords`` is that of ``ProxySettings``."""
+    """A server on a Unix socket that checks basic-authentication credentials for haproxy. Its attribute
+    ``passwords`` has the password hashes by secret and user name, as in ``ProxySettings``.
+    """
 
     def __init__(self, run_dir: Path) -> None:
         self._path = run_dir / PASSWORDS_SOCKET
@@ -51,7 +54,9 @@ class PasswordChecker:
         self._server: asyncio.Server | None = None
 
     async def serve(self) -> None:
-        """Answers haproxy from now on. Raises OverlayError."""
+        """Starts listening for haproxy's password checks on the Unix socket, unless it listens already. Raises
+        OverlayError.
+        """
         if self._server is not None:
             return
         try:
@@ -63,14 +68,16 @@ class PasswordChecker:
             raise OverlayError(f"cannot listen on {self._path}: {exc.strerror or exc}") from exc
 
     def close(self) -> None:
-        """Accepts no further questions."""
+        """Stops listening for password checks, and removes the socket."""
         if self._server is not None:
             self._server.close()
             self._server = None
             self._path.unlink(missing_ok=True)
 
     async def check(self, secret_id: str, client: str, authorization: bytes) -> LoginVerdict:
-        """Checks the value of a request's header ``Authorization``."""
+        """Checks the value of a request's ``Authorization`` header against the users in a secret. Returns ``BUSY``
+        if too many checks wait or this one times out, and ``UNKNOWN`` if this host lacks the secret.
+        """
         if not (users := self.passwords.get(secret_id)):
             return LoginVerdict.UNKNOWN
         if (credentials := _credentials(authorization)) is None:
@@ -123,7 +130,9 @@ class PasswordChecker:
 
 
 def _credentials(authorization: bytes) -> tuple[str, bytes] | None:
-    """The user and the password; None for what no user has."""
+    """Returns the user and the password in a Basic ``Authorization`` header, or None if the header is malformed or
+    the password is too long or contains a zero byte.
+    """
     scheme, _, encoded = authorization.partition(b" ")
     try:
         user, colon, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
@@ -142,7 +151,9 @@ def _matches(password: bytes, hashed: str) -> bool:
 
 @cache
 def _libcrypt() -> ctypes.CDLL:
-    """The library that haproxy and the host's logins use as well. Python 3.13 has no module for it."""
+    """Loads libcrypt, which haproxy and the host's logins also use to hash passwords. Python 3.13 has no module
+    for it.
+    """
     library = ctypes.CDLL("libcrypt.so.1")
     library.crypt_r.restype = ctypes.c_char_p
     return library

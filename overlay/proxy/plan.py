@@ -1,4 +1,18 @@
-"""Decides what haproxy is to hold next, and which runtime commands take it there. Pure."""
+"""Computes haproxy's next state from the routes, and the runtime API commands that lead there. Pure.
+
+The rules:
+
+- A service keeps its backend. A new service gets a spare backend, as haproxy cannot add one without a reload.
+- A task that is no longer ready is withdrawn: it gets no new requests, and its server is deleted `DELETE_AFTER_S`
+  after the task has ended.
+- When a service loses its last ready task, its requests are held (delayed) for a new one, unless it was scaled to
+  zero. Holding ends after `STOP_HOLDING_AFTER_S`.
+- Everything new is added before anything is removed, so that each request in between finds a certificate, a route
+  and a task.
+- A change needs a reload only if it concerns the settings other than passwords, the number of backends, or the
+  names excluded from a wildcard's certificate.
+- A route with text that haproxy could read as syntax is left out.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
@@ -11,7 +25,8 @@ from pyswarm.overlay.proxy.state import ProxyBackend, ProxyState, ServerKey, Wit
 from pyswarm.overlay.proxy.wildcards import exclusions
 from pyswarm.overlay.types.proxy import ProxyRoute
 
-#: A spare backend takes about 55 KB of memory, with its counterpart on the direct path.
+#: The smallest number of backends, spares included. A spare backend takes about 55 KB of memory, with its
+#: counterpart on the direct path.
 MIN_BACKENDS = 128
 #: After a task has ended, slow clients have this long to fetch what haproxy has buffered for them.
 DELETE_AFTER_S = 10.0
@@ -20,7 +35,9 @@ STOP_HOLDING_AFTER_S = 120.0
 
 
 class RuntimeCommand(msgspec.Struct, frozen=True):
-    """A line for the runtime API. The answer must contain ``success``, or be empty if that is."""
+    """A command for haproxy's runtime API. It has succeeded if the answer contains ``success`` or, if ``success``
+    is empty, if the answer is empty.
+    """
 
     line: str
     success: str = ""
@@ -37,15 +54,18 @@ def next_state(
     certificates: dict[str, str],
     now_s: float,
 ) -> ProxyState:
-    """The state that serves ``routes``, or, while they are unknown, those of ``present``. A service keeps its
-    backend, and servers that go become `Withdrawn`."""
+    """Returns the state in which haproxy serves ``routes`` with these settings and certificates. If ``routes`` is
+    None, they are not known yet, and the routes of ``present`` stay.
+
+    A service keeps its backend, and servers that are no longer ready become `Withdrawn`.
+    """
     settings = words.plain_settings(settings)
     count = max(present.backend_count, MIN_BACKENDS)
     if routes is None:
         return msgspec.structs.replace(present, settings=settings, backend_count=count, certificates=certificates)
     routes = [route for route in routes if words.is_plain_route(route)]
     numbers = {backend.service_id: number for number, backend in present.backends.items()}
-    # A backend with requests of a removed service is no spare: their retries would reach the next one's tasks.
+    # A backend with requests of a removed service is no spare: their retries would reach the next service's tasks.
     taken = present.backends.keys() | present.withdrawn.keys()
     needed = len(taken) + sum(route.service_id not in numbers for route in routes)
     if needed > count:
@@ -60,7 +80,9 @@ def next_state(
 
 
 def needs_reload(present: ProxyState, desired: ProxyState) -> bool:
-    """Whether the change is one that the runtime API cannot make."""
+    """Returns whether haproxy has to be reloaded, because its runtime API cannot make the change from ``present``
+    to ``desired``.
+    """
     if exclusions(present.certificates) != exclusions(desired.certificates):
         return True
     settings = msgspec.structs.replace(present.settings, passwords=desired.settings.passwords)
@@ -68,8 +90,12 @@ def needs_reload(present: ProxyState, desired: ProxyState) -> bool:
 
 
 def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> Iterator[RuntimeCommand]:
-    """The commands for a change that needs no reload. All that is new comes before anything is taken away, so that
-    each request in between finds a certificate, a route and a task."""
+    """Yields the runtime API commands that change haproxy from ``present`` to ``desired``, for a change that needs
+    no reload.
+
+    Everything new is added before anything is removed, so that each request in between finds a certificate, a
+    route and a task.
+    """
     yield from _add_servers(present, desired)
     yield from _set_certificates(present, desired, pems)
     yield from _change_maps(config.maps(present), config.maps(desired))
@@ -84,7 +110,9 @@ def commands(present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) 
 
 
 def newly_withdrawn(present: ProxyState, desired: ProxyState) -> list[ServerKey]:
-    """The servers that get requests in ``present``, and none in ``desired``."""
+    """Returns the servers that are withdrawn in ``desired`` but not yet in ``present``, and so stop getting new
+    requests.
+    """
     return [
         (number, name)
         for number, servers in desired.withdrawn.items()
@@ -94,7 +122,7 @@ def newly_withdrawn(present: ProxyState, desired: ProxyState) -> list[ServerKey]
 
 
 def expired(state: ProxyState, now_s: float) -> list[ServerKey]:
-    """The withdrawn servers that are to be deleted by now."""
+    """Returns the withdrawn servers whose time for deletion has come."""
     return [
         (number, name)
         for number, servers in state.withdrawn.items()
@@ -104,12 +132,12 @@ def expired(state: ProxyState, now_s: float) -> list[ServerKey]:
 
 
 def has_held_too_long(state: ProxyState, now_s: float) -> bool:
-    """Whether a backend is to stop holding requests by now."""
+    """Returns whether any backend has reached the deadline at which it stops holding requests for a new task."""
     return any(each.holds_until_s is not None and each.holds_until_s <= now_s for each in state.backends.values())
 
 
 def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
-    """The state after these withdrawn servers were deleted."""
+    """Returns ``state`` without the withdrawn servers in ``deleted``."""
     withdrawn = {
         number: kept
         for number, servers in state.withdrawn.items()
@@ -119,6 +147,9 @@ def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
 
 
 def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> ProxyBackend:
+    """Returns the backend that serves ``route`` with its ready tasks. ``before`` is the backend's previous state,
+    which decides whether it holds requests while no task is ready.
+    """
     servers = {server_name(server): server for server in route.servers if server.ready}
     until_s = None
     if before is not None and not servers and not route.scaled_to_zero:
@@ -132,6 +163,9 @@ def _backend(route: ProxyRoute, before: ProxyBackend | None, now_s: float) -> Pr
 def _withdrawn(
     present: ProxyState, backends: dict[int, ProxyBackend], task_ids: Collection[str], now_s: float
 ) -> dict[int, dict[str, Withdrawn]]:
+    """Returns the servers of ``present`` that do not serve in the new ``backends``, by backend number and name. A
+    server whose task is not among ``task_ids`` has ended, and gets a time for its deletion.
+    """
     known = {number: dict(servers) for number, servers in present.withdrawn.items()}
     for number, backend in present.backends.items():
         if backends.get(number) != backend:
@@ -147,6 +181,9 @@ def _withdrawn(
 
 
 def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[RuntimeCommand]:
+    """Yields the commands that add and enable the servers which begin to serve. A withdrawn server that returns is
+    only enabled again.
+    """
     for number, backend in desired.backends.items():
         serving = present.backends[number].servers if number in present.backends else {}
         for name, server in backend.servers.items():
@@ -185,7 +222,10 @@ def _set_certificates(
 def _change_maps(
     present: dict[str, dict[str, str]], desired: dict[str, dict[str, str]]
 ) -> Iterator[RuntimeCommand]:
-    # Keys that win come first and go last: in between, their requests would reach the service of another one.
+    """Yields the commands that add, change and then delete entries of haproxy's maps."""
+
+    # Keys with higher precedence are added first and deleted last. Otherwise their requests would, in between,
+    # reach the service of another key.
     def precedence(key: str) -> tuple[bool, int]:
         return not is_wildcard(key), len(key)
 

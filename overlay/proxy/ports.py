@@ -1,4 +1,4 @@
-"""Opens the proxy's listening sockets, and names the program that holds a port instead."""
+"""Opens the proxy's listening sockets. If a port is in use, the error names the program that holds it."""
 
 import errno
 import functools
@@ -19,8 +19,12 @@ _BACKLOG = 65535
 
 
 def listeners(address: str, port: int) -> Iterator[socket.socket]:
-    """Listens on ``address``, or else on all. Each address family of the host gets a socket, as a shared one would
-    show IPv4 clients as ``::ffff:a.b.c.d``. Raises OverlayError if the port is in use, or OSError."""
+    """Yields the TCP sockets that listen on ``port``: one for ``address`` or, if that is empty, one for each
+    address family of the host.
+
+    A single socket for both families would show IPv4 clients as ``::ffff:a.b.c.d``. Raises OverlayError if the
+    port is in use, and OSError for other failures.
+    """
     for family in (socket.AF_INET,) if address else (socket.AF_INET, socket.AF_INET6):
         try:
             yield _listen(family, address, port)
@@ -36,7 +40,7 @@ def listeners(address: str, port: int) -> Iterator[socket.socket]:
 
 def _listen(family: socket.AddressFamily, address: str, port: int) -> socket.socket:
     with socket.socket(family) as listener:
-        # By its owner the agent tells this socket from those of the host's own programs.
+        # The agent recognizes this socket by its owner, to tell it from those of the host's own programs.
         os.fchown(listener.fileno(), PROXY_UID, PROXY_UID)
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
@@ -47,6 +51,9 @@ def _listen(family: socket.AddressFamily, address: str, port: int) -> socket.soc
 
 
 def _holder(port: int) -> str:
+    """Returns the name and pid of the program that listens on ``port``, or "another program" if that cannot be
+    found.
+    """
     with suppress(OSError, OverlayError):  # a kernel that cannot list its sockets
         for found in (*tcp_listeners(socket.AF_INET), *tcp_listeners(socket.AF_INET6)):
             if found.port == port and found.uid != PROXY_UID and (program := _program_with(found.inode)):

@@ -1,6 +1,7 @@
-"""The life of haproxy on this host: its directory in memory, its ports, start, reload and stop.
+"""Starts, reloads and stops haproxy on this host, and manages its files in a tmpfs directory.
 
-haproxy and its supervisor (``supervisor.py``) outlive the daemon, and the next daemon finds them by the directory.
+haproxy and its supervisor (``supervisor.py``) outlive the daemon, and the next daemon finds them through that
+directory.
 """
 
 import asyncio
@@ -26,13 +27,13 @@ from pyswarm.overlay.proxy.ports import listeners
 from pyswarm.overlay.proxy.request_pipe import open_request_pipe
 from pyswarm.overlay.types.proxy import PROXY_UID
 
-#: Reading many thousand certificates on a busy host takes this long.
+#: How long haproxy may take to start or reload. Reading many thousand certificates on a busy host takes this long.
 _LOAD_TIMEOUT_S = 60.0
 _ANSWER_TIMEOUT_S = 5.0
 _POLL_S = 0.01
 _MAX_REASON_CHARS = 300
 _DIRECTORY = "proxy"
-#: Has the supervisor's process id, and is locked for as long as that runs.
+#: The file with the supervisor's process ID. It is locked for as long as the supervisor runs.
 _PID_FILE = "supervisor.pid"
 _ALERTS_FILE = "alerts"
 _MASTER = re.compile(r"^(\d+) +master +(\d+) ", re.MULTILINE)
@@ -43,7 +44,9 @@ _ALERT_PREFIX = re.compile(r"^\[ALERT\] +\(\d+\) : (config : )?")
 
 
 class Workers(NamedTuple):
-    """Process ids: the worker that accepts connections, and those from before reloads that still have some."""
+    """The process IDs of haproxy's workers: the ``current`` worker, which accepts connections, and the ``old``
+    workers from before reloads, which still have connections.
+    """
 
     current: int
     old: tuple[int, ...]
@@ -56,7 +59,9 @@ class _Status(NamedTuple):
 
 
 def proxy_runs(run_dir: Path) -> bool:
-    """Whether the daemon with this run directory has a proxy, even while the daemon itself is away."""
+    """Returns whether haproxy's supervisor runs for the daemon with this run directory. It also works while the
+    daemon itself is not running.
+    """
     with suppress(FileNotFoundError), (run_dir / _DIRECTORY / _PID_FILE).open() as pid_file:
         try:
             fcntl.flock(pid_file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -66,7 +71,9 @@ def proxy_runs(run_dir: Path) -> bool:
 
 
 class HaproxyProcess:
-    """The haproxy of the daemon with this run directory. It listens on ``address``, or else on all addresses."""
+    """Controls the haproxy process, and the files that it reads, for the daemon with this run directory. haproxy
+    listens on ``address`` or, if that is empty, on all addresses.
+    """
 
     def __init__(
         self, run_dir: Path, clock: Clock, *, address: str = "", http_port: int = 80, https_port: int = 443
@@ -79,7 +86,7 @@ class HaproxyProcess:
         self._ports = {names.HTTP_VARIABLE: http_port, names.HTTPS_VARIABLE: https_port}
 
     def write(self, name: str, text: str) -> None:
-        """Replaces a file that haproxy can read, at once. Raises OverlayError."""
+        """Atomically writes a file in haproxy's directory, so that haproxy can read it. Raises OverlayError."""
         path = self.directory / name
         with _translated(f"cannot write the proxy's file {name}"):
             self._mount()
@@ -92,18 +99,18 @@ class HaproxyProcess:
             aside.rename(path)
 
     def read(self, name: str) -> str | None:
-        """The text of a file; None if there is none."""
+        """Returns the text of a file in haproxy's directory, or None if the file does not exist."""
         try:
             return (self.directory / name).read_text(encoding="utf-8", errors="replace")
         except FileNotFoundError:
             return None
 
     def delete(self, name: str) -> None:
-        """Removes a file, if it exists."""
+        """Removes a file from haproxy's directory, if it exists."""
         (self.directory / name).unlink(missing_ok=True)
 
     def names(self, subdirectory: str) -> list[str]:
-        """The names of the files in a subdirectory, without its own."""
+        """Returns the sorted names of the files in a subdirectory of haproxy's directory, without any path."""
         return sorted(path.name for path in (self.directory / subdirectory).glob("*"))
 
     @property
@@ -112,8 +119,9 @@ class HaproxyProcess:
         return proxy_runs(self.directory.parent)
 
     async def start(self) -> None:
-        """Starts haproxy with the files that were written, unless it runs. Returns once it serves. Raises
-        OverlayError, and then holds no port."""
+        """Starts haproxy with the files that were written, and returns once it serves. Does nothing if it runs
+        already. Raises OverlayError; the ports are free again then.
+        """
         if self.running:
             return
         with _translated("cannot start haproxy"):
@@ -125,8 +133,9 @@ class HaproxyProcess:
             raise
 
     async def reload(self) -> None:
-        """Has a new worker read the files, and returns once it serves. Raises OverlayError if haproxy refuses
-        them: the worker from before then goes on."""
+        """Reloads haproxy, so that a new worker reads the files, and returns once that worker serves. Raises
+        OverlayError if haproxy refuses the files; the previous worker then keeps serving.
+        """
         before = await self._status()
         os.truncate(self.directory / _ALERTS_FILE, 0)
         if _RELOAD_IGNORED in await self._ask_master("reload"):
@@ -136,20 +145,26 @@ class HaproxyProcess:
             raise OverlayError(f"haproxy refused its configuration: {self._alerts() or 'it gave no reason'}")
 
     async def workers(self) -> Workers:
-        """The workers. Waits for a haproxy that is being restarted. Raises OverlayError if none runs."""
+        """Returns the process IDs of haproxy's current and old workers. Waits for a haproxy that is being
+        restarted. Raises OverlayError if haproxy does not run.
+        """
         return (await self._status()).workers
 
     async def old_workers(self) -> tuple[int, ...]:
-        """The workers from before reloads; none if the master does not answer now."""
+        """Returns the process IDs of the haproxy workers from before reloads, or none if the master does not
+        answer now.
+        """
         status = _parse_status(await self._ask_master("show proc"))
         return () if status is None else status.workers.old
 
     async def ask_worker(self, worker: int, line: str) -> str:
-        """Sends a command of the runtime API through the master, which also reaches old workers."""
+        """Sends a runtime API command to the worker with this process ID, and returns its answer. It goes through
+        haproxy's master, which also reaches old workers.
+        """
         return await self._ask_master(f"@!{worker} {line}")
 
     async def stop(self) -> None:
-        """Ends haproxy after a few seconds for requests in flight, and removes its files. Raises OverlayError."""
+        """Stops haproxy, giving requests in flight a few seconds, and removes its files. Raises OverlayError."""
         await self._end_supervisor()
         with _translated("cannot remove the proxy's files"), suppress(FileNotFoundError):
             unmount(self.directory)
@@ -208,7 +223,12 @@ class HaproxyProcess:
     async def _status(
         self, until: Callable[[_Status], bool] = lambda _: True, *, fail_on_alert: bool = False
     ) -> _Status:
-        """Asks the master until ``until`` holds for its status, and the current worker serves."""
+        """Polls haproxy's master until ``until`` is true of its status and the current worker serves, and returns
+        that status.
+
+        Raises OverlayError after a timeout, if the supervisor has ended, or, with ``fail_on_alert``, if haproxy
+        has logged an alert.
+        """
         deadline_s = self._clock.monotonic() + _LOAD_TIMEOUT_S
         while True:
             status = _parse_status(await self._ask_master("show proc"))
@@ -219,11 +239,15 @@ class HaproxyProcess:
             await self._clock.sleep(_POLL_S)
 
     async def _serves(self, worker: int) -> bool:
-        """haproxy 3.2 lists a worker that still reads its files, and may yet refuse them."""
+        """Returns whether the haproxy worker with this process ID answers commands. Being listed is not enough:
+        haproxy 3.2 lists a worker that still reads its files, and may yet refuse them.
+        """
         return f"Pid: {worker}\n" in await self.ask_worker(worker, "show info")
 
     async def _ask_master(self, line: str) -> str:
-        """The master's answer; empty while it starts or reloads."""
+        """Sends a command to haproxy's master and returns the answer. Returns an empty string if the master does
+        not answer, as while it starts or reloads.
+        """
         with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
             connection.setblocking(False)
             loop = asyncio.get_running_loop()
@@ -238,16 +262,18 @@ class HaproxyProcess:
         return ""
 
     def _alerts(self) -> str:
-        """haproxy's first alert since the last start or reload; empty without one."""
+        """Returns the first of haproxy's recorded alerts since the last start or reload, or an empty string if
+        there is none.
+        """
         first = (self.read(_ALERTS_FILE) or "").partition("\n")[0]
         return _ALERT_PREFIX.sub("", first)[:_MAX_REASON_CHARS].rstrip(". ")
 
 
 def _parse_status(text: str) -> _Status | None:
-    """Reads the answer to ``show proc``; None unless it shows a master and a worker.
+    """Parses the master's answer to ``show proc``. Returns None unless the answer shows a master and a worker.
 
     The current worker is the one that has seen the fewest reloads. After a refused reload, haproxy 3.2 lists it
-    among the old ones.
+    among the old workers.
     """
     master = _MASTER.search(text)
     pids = [int(pid) for pid, _ in sorted(_WORKER.findall(text), key=lambda worker: int(worker[1]))]

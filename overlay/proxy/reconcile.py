@@ -1,4 +1,6 @@
-"""Takes haproxy and its files from one state to the next."""
+"""Applies a desired state to haproxy: writes its files, and then starts it, changes it at runtime, or reloads
+it.
+"""
 
 from collections.abc import Collection, Mapping
 from functools import partial
@@ -16,11 +18,13 @@ from pyswarm.overlay.proxy.state import ProxyState, ServerKey
 
 log = get_logger("proxy")
 
-#: Lets the next daemon go on from the same state.
+#: The file with the current `ProxyState`, from which the next daemon continues.
 _STATE_FILE = "state.json"
-#: Precedes a state with options. After a downgrade, release 0.3 would else serve its routes without them.
+#: The prefix of a state file that has domain options. It makes the file unreadable for release 0.3, which after a
+#: downgrade would otherwise serve the routes without their options.
 _NOT_FOR_0_3 = "options:"
-#: Exists while the running haproxy is known to hold what the files say. Has the count of removed certificates.
+#: The file that exists while the running haproxy is known to match its files. It holds the count of removed
+#: certificates.
 _IN_SYNC_FILE = "in-sync"
 #: haproxy 2.6.12, which Debian 12 has, leaks 20 KB for each certificate that is removed at runtime. After so many,
 #: it is reloaded.
@@ -28,7 +32,9 @@ MAX_REMOVED_CERTIFICATES = 250
 
 
 def _protected(state: ProxyState) -> set[tuple[str, str]]:
-    """Each protected domain, with a text that changes with its protection."""
+    """Returns each domain that has an allowlist or a password, paired with its encoded options, which change when
+    its protection does.
+    """
     return {
         (str(domain), route_options(backend, state.settings.passwords))
         for backend in state.backends.values()
@@ -38,21 +44,24 @@ def _protected(state: ProxyState) -> set[tuple[str, str]]:
 
 
 class ProxyReconciler:
-    """Changes haproxy through its runtime API. Whenever that is not possible, or it is not known what haproxy
-    holds, haproxy reloads its files."""
+    """Brings haproxy and its files to a desired state. It uses the runtime API where possible, and reloads haproxy
+    otherwise, or when haproxy's current state is not known.
+    """
 
     def __init__(self, process: HaproxyProcess) -> None:
         self._process = process
-        #: What the files say; None without any.
+        #: The state that haproxy's files describe; None if there are no files.
         self.state: ProxyState | None = None
         self._in_sync = False
         #: The protected routes that the running haproxy is known to hold.
         self._protected: set[tuple[str, str]] = set()
-        #: From the present worker.
+        #: How many certificates were removed from the current worker.
         self._removed_certificates = 0
 
     def adopt(self) -> None:
-        """Takes over the state that an earlier daemon left."""
+        """Loads the proxy's state from the files that an earlier daemon left, and finds out whether haproxy is in
+        sync with it.
+        """
         try:
             text = (self._process.read(_STATE_FILE) or "").removeprefix(_NOT_FOR_0_3)
             self.state = msgspec.json.decode(text, type=ProxyState)
@@ -68,12 +77,15 @@ class ProxyReconciler:
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether haproxy runs and holds ``state``."""
+        """Whether haproxy runs and is known to have ``state`` applied."""
         return self._in_sync and self._process.running
 
     async def apply(self, desired: ProxyState, pems: Mapping[str, str]) -> None:
-        """Returns once haproxy runs and holds ``desired``. ``pems`` has at least the certificates that change.
-        Raises OverlayError."""
+        """Writes the files for ``desired``, and starts, changes or reloads haproxy. Returns once haproxy serves
+        that state.
+
+        ``pems`` has the PEM texts of at least the certificates that change. Raises OverlayError.
+        """
         present = self.state if self.is_in_sync else None
         if present == desired:
             return
@@ -89,7 +101,9 @@ class ProxyReconciler:
         self._in_sync, self._protected = True, _protected(desired)
 
     async def busy(self, keys: Collection[ServerKey]) -> set[ServerKey]:
-        """The servers among these that have requests in flight in any worker; none if haproxy does not answer."""
+        """Returns the servers among ``keys`` that have requests in flight in any haproxy worker, or none if
+        haproxy does not answer.
+        """
         if not keys:
             return set()
         try:
@@ -102,7 +116,9 @@ class ProxyReconciler:
         return busy
 
     async def held(self, numbers: Collection[int]) -> dict[int, int]:
-        """How many requests each of these backends holds; nothing if haproxy does not answer."""
+        """Returns, for each of these backend numbers, how many requests are held until a task is ready. The result
+        is empty if haproxy does not answer.
+        """
         if not numbers:
             return {}
         try:
@@ -127,16 +143,23 @@ class ProxyReconciler:
         await self._process.stop()
 
     async def _reload(self, desired: ProxyState) -> None:
+        """Reloads haproxy. If that fails and ``desired`` adds or changes the protection of a domain, stops haproxy
+        before the OverlayError is raised.
+        """
         try:
             await self._process.reload()
         except OverlayError:
-            # The worker from before would go on serving those whom the change shuts out.
+            # The previous worker would go on serving the clients whom the change shuts out.
             if not _protected(desired) <= self._protected:
                 await self.stop()
             raise
 
     def _write(self, desired: ProxyState, pems: Mapping[str, str]) -> None:
-        """The order lets a haproxy that is restarted in between find every file that another one names."""
+        """Writes haproxy's files and the state file for ``desired``, and deletes the certificates that are no
+        longer needed.
+
+        The order ensures that a haproxy that is restarted in between finds every file that another file names.
+        """
         self._in_sync = False
         self._process.delete(_IN_SYNC_FILE)
         written = {} if self.state is None else self.state.certificates
@@ -154,7 +177,9 @@ class ProxyReconciler:
         self.state = desired
 
     async def _change_at_runtime(self, present: ProxyState, desired: ProxyState, pems: Mapping[str, str]) -> bool:
-        """Returns False if it takes a reload instead."""
+        """Changes the running haproxy from ``present`` to ``desired`` through its runtime API. Returns False if a
+        reload is needed instead, also because a command has failed.
+        """
         self._removed_certificates += len(present.certificates.keys() - desired.certificates.keys())
         if plan.needs_reload(present, desired) or self._removed_certificates > MAX_REMOVED_CERTIFICATES:
             return False

@@ -22,7 +22,9 @@ _MAX_WAITING_BATCHES = 32
 
 
 class RequestLog:
-    """Takes no processor time while there are no requests."""
+    """Reads haproxy's request log from its named pipe, and passes the lines to the metrics and the access log. It
+    takes no processor time while there are no requests.
+    """
 
     def __init__(self, run_dir: Path, metrics: RequestMetrics, access_log: AccessLog, clock: Clock) -> None:
         self._run_dir = run_dir
@@ -32,7 +34,7 @@ class RequestLog:
         self._unwritten: asyncio.Queue[list[bytes]] = asyncio.Queue(_MAX_WAITING_BATCHES)
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Reads haproxy's request log, updates the metrics and writes the access log, until it is cancelled."""
         fd = open_request_pipe(self._run_dir)
         try:
             await until_first_ends(self._read(fd), self._write())

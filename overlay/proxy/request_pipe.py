@@ -5,15 +5,16 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-#: The most that Linux allows by default. It holds some 50,000 requests, or 5,000 with the access log's details.
+#: The size of the pipe, which is the most that Linux allows by default. It holds some 50,000 requests, or 5,000
+#: with the access log's details.
 PIPE_BYTES = 1024 * 1024
 
 
 def open_request_pipe(run_dir: Path) -> int:
-    """Opens the pipe, which is created if it is missing.
+    """Opens the named pipe for haproxy's request log, creating it if it is missing, and returns the descriptor.
 
-    Both sides open it for reading and writing, so either can restart while the other keeps its contents. It does
-    not block: haproxy drops the lines that do not fit, and requests never wait for the reader.
+    Both sides open the pipe for reading and writing, so either can restart while the other keeps its contents. The
+    pipe does not block: haproxy drops the lines that do not fit, and requests never wait for the reader.
     """
     path = run_dir / "proxy-requests.fifo"
     with suppress(FileExistsError):

@@ -14,28 +14,31 @@ from pyswarm.overlay.proxy.state import ServerKey
 
 _PROMPT = b"\n> "
 _TIMEOUT_S = 5.0
-#: ``show stat`` takes about 400 bytes for each server.
+#: The longest answer that is read. ``show stat`` takes about 400 bytes for each server.
 _MAX_ANSWER_BYTES = 16 * 2**20
 _SERVERS_ONLY = 4
 _WEBSOCKETS = re.compile(r" key=(\S+) .* conn_cur=(\d+)")
 
 
 class RuntimeApi:
-    """One connection, so all commands reach the same worker. The methods raise OverlayError."""
+    """A connection to haproxy's runtime API. All its commands reach the same worker. The methods raise
+    OverlayError.
+    """
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
 
     async def run(self, command: plan.RuntimeCommand) -> None:
-        """Runs a command that must succeed."""
+        """Sends a command to haproxy, and raises OverlayError unless the answer shows success."""
         answer = await self.ask(command.line, command.payload)
         if not (command.success in answer if command.success else not answer):
             raise OverlayError(f"haproxy refused `{command.line}`: {' '.join(answer.split())}")
 
     async def delete(self, key: ServerKey) -> bool:
-        """Ends the requests that still wait for a withdrawn server, and deletes it. Returns whether it is gone:
-        haproxy refuses until its connections are closed."""
+        """Ends the requests that still wait for a withdrawn server, and deletes the server. Returns whether it is
+        gone, as haproxy refuses the deletion until the server's connections are closed.
+        """
         answers = []
         for server in config.server_refs(key):
             await self.ask(f"shutdown sessions server {server}")
@@ -43,7 +46,9 @@ class RuntimeApi:
         return all(answer.startswith(("Server deleted", "No such server")) for answer in answers)
 
     async def ask(self, line: str, payload: str = "") -> str:
-        """The answer to a command. An empty line ends the payload, so it must not contain one."""
+        """Sends a command to haproxy and returns the answer. ``payload`` must not contain an empty line, which
+        would end it.
+        """
         self._writer.write((f"{line} <<\n{payload.strip()}\n\n" if payload else f"{line}\n").encode())
         try:
             async with asyncio.timeout(_TIMEOUT_S):
@@ -54,8 +59,9 @@ class RuntimeApi:
 
 
 async def busy_servers(ask: Callable[[str], Awaitable[str]], keys: Collection[ServerKey]) -> set[ServerKey]:
-    """Those of the servers that have requests in flight in the worker that answers ``ask``. WebSockets do not
-    count, as they never end by themselves."""
+    """Returns the servers among ``keys`` that have requests in flight in the haproxy worker that answers ``ask``.
+    WebSockets do not count, as they never end by themselves.
+    """
     counts: dict[str, int] = {}
     for number in {number for number, _ in keys}:
         counts |= await connections(ask, number)
@@ -66,7 +72,9 @@ async def busy_servers(ask: Callable[[str], Awaitable[str]], keys: Collection[Se
 
 
 async def connections(ask: Callable[[str], Awaitable[str]], number: int) -> dict[str, int]:
-    """How many connections each server of a backend has in use, on both paths."""
+    """Returns the number of connections in use for each server of the backend ``number``, by server name. The
+    regular and the direct path are added up.
+    """
     counts: Counter[str] = Counter()
     for backend in config.backend_names(number):
         table = await ask(f"show stat {backend} {_SERVERS_ONLY} -1")
@@ -77,7 +85,9 @@ async def connections(ask: Callable[[str], Awaitable[str]], number: int) -> dict
 
 @asynccontextmanager
 async def connect(socket_path: Path) -> AsyncIterator[RuntimeApi]:
-    """Connects to the current worker. Raises OverlayError."""
+    """Connects to the runtime API of haproxy's current worker, for the duration of the ``with`` block. Raises
+    OverlayError.
+    """
     try:
         reader, writer = await asyncio.open_unix_connection(str(socket_path), limit=_MAX_ANSWER_BYTES)
     except OSError as exc:

@@ -1,4 +1,6 @@
-"""Keeps this host's haproxy equal to the routes in etcd, and to the settings and certificates from the leader."""
+"""Keeps this host's haproxy in sync with the routes from etcd, and with the settings and certificates from the
+leader.
+"""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -28,10 +30,16 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.25, 5.0
 
 
 class ProxyService:
-    """``on_applied`` receives the ``synced`` of an update once that is in effect and the tasks that it withdrew
-    have finished their requests, or had a short time for that. It does not wait for a proxy that does not run.
-    ``on_draining`` receives the `draining_tasks`, which need longer, before that and whenever they change.
-    ``on_error`` receives the reason why the proxy does not run or follow, and an empty text once it does again.
+    """Runs this host's HTTPS proxy: a background loop that applies routes, settings and certificates to haproxy,
+    and reports the progress through callbacks.
+
+    - ``on_applied`` receives the ``synced`` value of an `update` once the update is applied and the tasks that it
+      withdrew have finished their requests, or had a short time for that. It does not wait for a proxy that does
+      not run.
+    - ``on_draining`` receives the `draining_tasks`, which need longer. It is called before ``on_applied``, and
+      whenever these tasks change.
+    - ``on_error`` receives the reason why the proxy does not run or cannot be changed, and an empty text once it
+      works again.
 
     Until `configure` is called, the settings and certificates of an earlier daemon stay.
     """
@@ -72,17 +80,19 @@ class ProxyService:
         self._error = ""
 
     def start(self) -> None:
-        """Starts following, with the haproxy that an earlier daemon left, if there is one."""
+        """Starts the background loop that keeps haproxy up to date. A haproxy that an earlier daemon left running
+        is taken over.
+        """
         self._reconciler.adopt()
         if (state := self._reconciler.state) is not None:
             self._busy = withdrawn_keys(state)
             if self._certificates is None:
                 self._settings = state.settings
-                self._has_changed |= bool(state.settings.passwords)  # the pass begins to check them
+                self._has_changed |= bool(state.settings.passwords)  # A pass starts the password checker.
         self._tasks.spawn(self._run(), "passes")
 
     async def stop(self) -> None:
-        """Stops following. haproxy goes on serving."""
+        """Stops the background loop and the password checker. haproxy goes on serving."""
         await self._tasks.stop()
         self._passwords.close()
 
@@ -92,8 +102,9 @@ class ProxyService:
         await self._reconciler.stop()
 
     def configure(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
-        """Takes the settings, and the PEM for each name. Without settings this host runs no proxy, once
-        withdrawn tasks have finished their requests."""
+        """Sets the proxy's settings, and the certificate (PEM) for each domain name; the background loop applies
+        them. If ``settings`` is None, the proxy is stopped once withdrawn tasks have finished their requests.
+        """
         if settings is None and self._settings is not None:
             self._ending_since_s = self._ending_since_s or self._clock.monotonic()
         else:
@@ -102,7 +113,9 @@ class ProxyService:
         self._wake.set()
 
     def update(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
-        """Takes the newest routes, whose servers this host can reach by now."""
+        """Sets the newest routes, which the background loop then applies. This host must already be able to reach
+        their servers. ``synced`` is passed to ``on_applied`` afterwards.
+        """
         self._has_changed |= routes != self._routes
         self._routes = routes
         self._unapplied.append(synced)
@@ -124,7 +137,9 @@ class ProxyService:
             await wait_at_most(self._wake, self._clock, self._pause_s())
 
     async def _is_needed(self) -> bool:
-        """Whether the proxy has settings, or requests that it is to finish."""
+        """Returns False if the proxy's settings were removed and it has no requests left to finish, so that it can
+        be stopped. Returns True otherwise.
+        """
         if self._ending_since_s is None:
             return True
         state = self._reconciler.state or ProxyState(ProxySettings())
@@ -135,6 +150,9 @@ class ProxyService:
         return bool(await self._reconciler.busy(keys))
 
     async def _follow_requests(self, withdrawn: list[ServerKey]) -> None:
+        """Asks haproxy which withdrawn servers are still busy and how many requests are held, and calls
+        ``on_draining`` if the draining tasks have changed.
+        """
         state = self._reconciler.state or ProxyState(ProxySettings())
         self._busy = await self._reconciler.busy(self._busy.union(withdrawn) & withdrawn_keys(state))
         self._holding = {number for number, _ in being_replaced(state)}
@@ -163,7 +181,9 @@ class ProxyService:
         return None if self._settings is None else _CHECK_S
 
     async def _pass(self) -> list[ServerKey]:
-        """Returns the servers that it has withdrawn."""
+        """Applies the current settings, routes and certificates to haproxy, or stops it if the settings were
+        removed. Reports a changed error to ``on_error``. Returns the servers that this pass has withdrawn.
+        """
         self._has_changed = False
         withdrawn, error = [], ""
         try:
@@ -183,8 +203,9 @@ class ProxyService:
 
     async def _apply(self, settings: ProxySettings) -> list[ServerKey]:
         if self._routes is None and self._reconciler.state is None:
-            return []  # it would answer 404, whereas a client that is refused tries another host
-        # Before haproxy, which would remember an old password as a new one.
+            return []  # haproxy would answer 404, whereas a client that is refused tries another host.
+        # The checker gets the new passwords before haproxy does, which would otherwise remember an old password as
+        # valid for the new secret.
         self._passwords.passwords = settings.passwords
         await self._passwords.serve()
         present = self._reconciler.state or ProxyState(settings)

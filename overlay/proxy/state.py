@@ -1,4 +1,6 @@
-"""What haproxy holds, as plain data. Its files and the runtime commands are both made from this. Pure."""
+"""Describes haproxy's state as plain data, from which both its files and the runtime commands are generated.
+Pure.
+"""
 
 import hashlib
 
@@ -8,13 +10,16 @@ from pyswarm.common.types import Domain, DomainOptions
 from pyswarm.common.types.proxy import ProxySettings
 from pyswarm.overlay.types.proxy import ProxyServer
 
-#: Ends the version of a certificate with an RSA key.
+#: The suffix of the version of a certificate that has an RSA key.
 RSA_MARK = "-rsa"
 
 
 class ProxyBackend(msgspec.Struct, frozen=True):
-    """A service in one of haproxy's backends. ``servers`` are its ready tasks, by `server_name`. After the last
-    of them has gone, new requests are held until ``holds_until_s``, a time of the monotonic clock."""
+    """One of haproxy's backends, with the service that it serves.
+
+    ``servers`` are the service's ready tasks, by `server_name`. After the last ready task has gone, new requests
+    are held until ``holds_until_s``, a time of the monotonic clock.
+    """
 
     service_id: str
     service_name: str
@@ -26,8 +31,9 @@ class ProxyBackend(msgspec.Struct, frozen=True):
 
 
 class Withdrawn(msgspec.Struct, frozen=True):
-    """A server that gets no new requests, but may still have some. ``delete_at_s`` is a time of the monotonic
-    clock, and None as long as its task may run."""
+    """A haproxy server that gets no new requests, but may still have requests in flight. ``delete_at_s`` is the
+    time of the monotonic clock at which it is deleted, and None as long as its task may run.
+    """
 
     server: ProxyServer
     delete_at_s: float | None = None
@@ -38,8 +44,12 @@ ServerKey = tuple[int, str]
 
 
 class ProxyState(msgspec.Struct, frozen=True):
-    """The backends are numbered from 0 to ``backend_count - 1``. haproxy cannot add one without a reload, so those
-    that are not in ``backends`` are spares. ``certificates`` has a version of each name's PEM."""
+    """The whole state of haproxy: settings, backends with their servers, withdrawn servers, and certificates.
+
+    The backends are numbered from 0 to ``backend_count - 1``. haproxy cannot add a backend without a reload, so
+    the numbers that are not in ``backends`` are spares. ``certificates`` maps each domain name to the version
+    (digest) of its PEM text.
+    """
 
     settings: ProxySettings
     backend_count: int = 0
@@ -49,22 +59,25 @@ class ProxyState(msgspec.Struct, frozen=True):
 
 
 def withdrawn_keys(state: ProxyState) -> set[ServerKey]:
-    """All withdrawn servers."""
+    """Returns the backend number and name of every withdrawn server, which gets no new requests."""
     return {(number, name) for number, servers in state.withdrawn.items() for name in servers}
 
 
 def holding(state: ProxyState) -> set[int]:
-    """The numbers of the backends that hold requests."""
+    """Returns the numbers of the backends that hold (delay) requests until a task is ready."""
     return {number for number, backend in state.backends.items() if backend.holds_until_s is not None}
 
 
 def digest(text: str) -> str:
-    """A short text that differs for different texts."""
+    """Returns the first 32 hexadecimal digits of the SHA-256 hash of ``text``."""
     return hashlib.sha256(text.encode()).hexdigest()[:32]
 
 
 def server_name(server: ProxyServer) -> str:
-    """The task's id, and after a dot something that changes with its addresses: haproxy cannot change the source
-    address of a server, so it gets a new one."""
+    """Returns haproxy's name for a task's server: the task's ID, a dot, and a digest of its address, port, source
+    address and protocol.
+
+    haproxy cannot change the source address of a server, so a task that is reached differently gets a new server.
+    """
     reached = f"{server.addr} {server.port} {server.source_addr}{' h2c' if server.is_h2c else ''}"
     return f"{server.task_id}.{digest(reached)[:8]}"

@@ -1,8 +1,9 @@
-"""Keeps haproxy running, also while the daemon is away: ``supervisor.py UID DIR PID ALERTS SOCKETS COMMAND...``.
+"""Keeps haproxy running, also while the daemon is not: ``supervisor.py UID DIR PID ALERTS SOCKETS COMMAND...``.
 
-PID, ALERTS and SOCKETS are descriptors: of the file for this process's id, of the file for haproxy's last alerts,
+PID, ALERTS and SOCKETS are descriptors: of the file for this process's ID, of the file for haproxy's last alerts,
 and of the listening sockets, with commas between them. As the sockets are held here, connections wait while
-haproxy restarts and none is refused. SIGTERM ends both processes. It imports little, so that it costs little.
+haproxy restarts and none is refused. SIGTERM ends both the supervisor and haproxy. The module imports little, to
+keep the process small.
 """
 
 import os
@@ -18,7 +19,8 @@ from contextlib import suppress
 
 #: How long requests in flight may take after SIGTERM.
 GRACE_S = 3
-#: As ``fd-hard-limit`` in the configuration. A request in flight takes four descriptors.
+#: The limit on open files, equal to ``fd-hard-limit`` in the configuration. A request in flight takes four
+#: descriptors.
 _MAX_FILES = 200_000
 _FIRST_DELAY_S, _LONGEST_DELAY_S = 0.02, 2.0
 _KEPT_ALERTS = 8
@@ -36,7 +38,9 @@ def _drop_privileges(uid: int) -> None:
 
 
 def _follow(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
-    """Records haproxy's alerts until all its processes have ended."""
+    """Copies haproxy's latest alerts from its stderr to ``alerts_fd``, until all its processes have ended. Kills
+    all of them if the current worker exits.
+    """
     alerts: deque[bytes] = deque(maxlen=_KEPT_ALERTS)
     for line in haproxy.stderr or ():
         if line.startswith(b"[ALERT]"):
@@ -65,7 +69,9 @@ def _stop(haproxy: subprocess.Popen[bytes], sockets: Sequence[int]) -> None:
 def main(
     uid: int, directory: str, pid_fd: int, alerts_fd: int, sockets: Sequence[int], command: Sequence[str]
 ) -> None:
-    """Starts haproxy again whenever it ends."""
+    """Drops privileges, runs haproxy, and restarts it with a backoff whenever it ends. On SIGTERM it stops haproxy
+    and exits.
+    """
     os.chdir(directory)
     _drop_privileges(uid)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())

@@ -1,4 +1,4 @@
-"""What a wildcard does to the exact names that it covers. Pure."""
+"""Computes how a wildcard domain affects the routes and certificates of the exact names that it covers. Pure."""
 
 from collections.abc import Mapping
 
@@ -10,8 +10,11 @@ from pyswarm.overlay.proxy.state import RSA_MARK, ProxyBackend
 
 
 def with_inherited_paths(backends: dict[int, ProxyBackend]) -> dict[int, ProxyBackend]:
-    """Gives each exact name the paths of its wildcard that none of its own covers. So a request is routed by the
-    entries of one name, and so are all spellings of a protected path."""
+    """Returns the backends with additional domains: a backend that serves a path of a wildcard also gets that path
+    on each exact name below the wildcard, unless one of the exact name's own paths covers it.
+
+    So a request is routed by the entries of a single name, and so are all spellings of a protected path.
+    """
     exact: dict[str, dict[str, list[str]]] = {}
     for domain in (domain for backend in backends.values() for domain in backend.domains):
         if wildcard := wildcard_of(domain.name):
@@ -30,8 +33,10 @@ def with_inherited_paths(backends: dict[int, ProxyBackend]) -> dict[int, ProxyBa
 
 
 def exclusions(certificates: Mapping[str, str]) -> dict[str, list[str]]:
-    """The names for which each wildcard's certificate must not be shown. haproxy prefers a wildcard with an ECDSA
-    key to an exact name with an RSA key."""
+    """Returns, for each wildcard, the exact names for which its certificate must not be shown: those that have an
+    RSA certificate of their own. haproxy would prefer a wildcard with an ECDSA key to an exact name with an RSA
+    key.
+    """
     found: dict[str, list[str]] = {}
     for name in sorted(name for name, version in certificates.items() if version.endswith(RSA_MARK)):
         if wildcard_of(name) in certificates:

@@ -1,6 +1,7 @@
 """Keeps text that haproxy could read as syntax out of its files and commands. Pure.
 
-The managers accept no such text. What has it all the same is left out, so that it harms no other service.
+The managers accept no such text. A route or setting that has it all the same is left out, so that it harms no
+other service.
 """
 
 import re
@@ -16,12 +17,16 @@ _PLAIN = re.compile(r"[A-Za-z0-9._~/:*-]+")
 
 
 def is_plain(text: str) -> bool:
-    """Whether the text is one word without a special meaning, in the configuration, in a map and in a command."""
+    """Returns whether the text is one word that has no special meaning in haproxy's configuration, maps and
+    commands.
+    """
     return _PLAIN.fullmatch(text) is not None
 
 
 def is_plain_route(route: ProxyRoute) -> bool:
-    """Whether all of the route's texts are plain."""
+    """Returns whether a route is safe to give to haproxy: its names and addresses have no characters that haproxy
+    could read as syntax, and its allowlist has only valid networks.
+    """
     servers = (server.task_id + server.addr + server.source_addr for server in route.servers)
     options = route.options
     texts = (route.service_name, *map(str, route.domains), route.redirect, *servers)
@@ -39,7 +44,7 @@ def _is_network(text: str) -> bool:
 
 
 def plain_settings(settings: ProxySettings) -> ProxySettings:
-    """The settings without texts that are not plain."""
+    """Returns the settings without any trusted proxy or ACME thumbprint that haproxy could read as syntax."""
     return msgspec.structs.replace(
         settings,
         trusted_proxies=tuple(filter(is_plain, settings.trusted_proxies)),

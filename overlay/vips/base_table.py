@@ -1,4 +1,5 @@
-"""The netlink messages that create an empty table of virtual IPs; ``overlay.vips.plan`` describes the table.
+"""Builds the netlink messages that create a container's empty nftables table of virtual IPs. ``overlay.vips.plan``
+describes the table.
 
 Sets and maps carry the same user data that libnftables writes itself. Without it, ``nft list`` shows their
 elements wrongly.
@@ -15,7 +16,7 @@ from pyswarm.overlay.vips.plan import COUNTER, REFUSE
 
 VIPS = nft.name("vips")
 _OUT, _REFUSE = nft.name("out"), nft.name(REFUSE)
-#: Before the engine's own rules, which do not know these addresses.
+#: The priority of the nat chain. It runs before the engine's own rules, which do not know virtual IPs.
 _PRIORITY = -105
 _BALANCED_PROTOCOLS = (socket.IPPROTO_TCP, socket.IPPROTO_UDP, socket.IPPROTO_SCTP, socket.IPPROTO_ICMP)
 #: An anonymous set: the kernel chooses its name, and the rule refers to it by its id.
@@ -79,18 +80,24 @@ _TASKS_USERDATA = _userdata(
 
 
 def map_of_tasks(name: bytes) -> Message:
-    """``{ typeof numgen random mod 65536 : ip daddr; }``."""
+    """Returns the netlink message that creates a virtual IP's empty map from numbers to task addresses: ``{ typeof
+    numgen random mod 65536 : ip daddr; }``.
+    """
     return _set(name, _TYPE_INTEGER, U32.size, _TASKS_USERDATA, _map_to(_TYPE_IPADDR, _IPV4_BYTES), _NAMED_SET_ID)
 
 
 def _vips() -> Message:
-    """``{ type ipv4_addr : verdict; }``."""
+    """Returns the netlink message that creates the map from virtual IPs to verdicts: ``{ type ipv4_addr : verdict;
+    }``.
+    """
     userdata = _userdata({_KEY_BYTEORDER: _BIG_ENDIAN, _DATA_BYTEORDER: _NO_BYTEORDER, _DATA_INTERVAL: 0})
     return _set(VIPS, _TYPE_IPADDR, _IPV4_BYTES, userdata, _map_to(_TYPE_VERDICT, 0), _NAMED_SET_ID)
 
 
 def _protocols() -> Iterator[Message]:
-    """``{ tcp, udp, sctp, icmp }``."""
+    """Yields the netlink messages that create the anonymous set of load-balanced protocols: ``{ tcp, udp, sctp,
+    icmp }``.
+    """
     userdata = _userdata(
         {_KEY_BYTEORDER: _HOST_ENDIAN, _KEY_TYPEOF: _typeof(_EXPR_META, {_META_KEY: nft.L4PROTO})}
     )
@@ -112,8 +119,11 @@ def _lookup(name: bytes, more: bytes) -> bytes:
 
 
 def _from_client() -> Iterator[bytes]:
-    """``ct direction original``. The kernel skips nat chains unless it tracks connections, which it does only
-    while some rule needs that."""
+    """Yields the netlink expressions of the match ``ct direction original``.
+
+    The match is there to turn connection tracking on. The kernel skips nat chains unless it tracks connections,
+    which it does only while some rule needs that.
+    """
     yield nft.expression("ct", attr(_CT_DREG, nft.REGISTER) + nft.number(_CT_KEY, _CT_DIRECTION))
     yield nft.compare(bytes([_DIRECTION_ORIGINAL]))
 

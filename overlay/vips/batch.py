@@ -1,4 +1,6 @@
-"""Changes the tables of a batch of containers, and forgets their stale flows. Blocking, for one worker thread."""
+"""Updates the tables of virtual IPs in a batch of containers, and deletes their stale conntrack flows. Blocking,
+for one worker thread.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -19,9 +21,15 @@ NO_FLOWS: tuple[frozenset[str], frozenset[str]] = frozenset(), frozenset()
 
 
 class ClientContainer(msgspec.Struct):
-    """A container. ``known``: ``have`` is what its table holds (None: it has no table); ``quiet_at``: see
-    ``Namespace.forget_stale``; ``stale``: virtual IPs, and addresses of ended tasks, whose flows could not be
-    forgotten yet; ``away``: the tasks of lost hosts that have been put there."""
+    """What this host knows of one container whose table of virtual IPs it maintains.
+
+    - ``have`` is the content of the table, or None if there is none. It can be relied on only while ``known`` is
+      true.
+    - ``quiet_at`` is a value of the table's counter: see `Namespace.forget_stale`.
+    - ``stale`` has the virtual IPs, and the addresses of ended tasks, whose flows are still to be deleted.
+    - ``away`` has the network and address of the tasks on lost hosts that were already noted for ``stale``.
+    - ``complaint`` is the error of the last attempt to update the table.
+    """
 
     addrs: frozenset[str]
     networks: frozenset[str]
@@ -36,18 +44,21 @@ class ClientContainer(msgspec.Struct):
 
     @property
     def exists(self) -> bool:
-        """Whether there is a namespace that can have a table."""
+        """Whether the container has a known process or network namespace, so that a table can be loaded into
+        it.
+        """
         return self.pid > 0 or self.namespace is not None
 
     @property
     def is_settled(self) -> bool:
-        """Whether its table need not be read, and no flows are left to forget."""
+        """Whether the content of the container's table is known, and no stale flows are left to delete."""
         return self.known and self.stale == NO_FLOWS
 
 
 class PairCache(Generic[T]):
-    """Caches what a function finds for two tables, as many containers have the same ones. Tables are compared by
-    identity."""
+    """Caches the result of a function of two tables of virtual IPs, as many containers have the same tables.
+    Tables are compared by identity.
+    """
 
     def __init__(self, find: Callable[[VipTable, VipTable], T]) -> None:
         self._find = find
@@ -61,9 +72,14 @@ class PairCache(Generic[T]):
 
 
 class TableJob(msgspec.Struct):
-    """One container's turn: what is to be done, and the result. ``recreated``: its table is new; ``withdrawn``:
-    its virtual IPs that have lost a task; ``lost``: addresses of such tasks that have ended; ``doubts``: see
-    `VipService`."""
+    """The job of bringing one container's table of virtual IPs to ``want``, together with its result.
+
+    - ``doubts`` is the count of `VipService`'s requests to read all tables again, when the job was created.
+    - ``recreated`` says that the table was loaded whole.
+    - ``withdrawn`` has the virtual IPs that have lost a task, and ``lost`` the addresses of such tasks that have
+      ended.
+    - ``repaired`` says that another program had changed the table, and ``seen`` is what was read from it.
+    """
 
     client_id: str
     client: ClientContainer
@@ -84,9 +100,12 @@ class TableJob(msgspec.Struct):
 def carry_out(
     batch: Sequence[TableJob], there: frozenset[str], closing: ExitStack, settle: Callable[[str], None]
 ) -> None:
-    """Changes every table of a batch, then forgets the flows that the changes make stale. Runs in the worker
-    thread. ``there`` are the addresses of all tasks that run or are ending; ``settle`` waits for what is being
-    loaded for the start of a container."""
+    """Updates the table of virtual IPs of each job's container, and then deletes the flows that these changes make
+    stale. Results and errors are stored in the jobs. Runs in the worker thread.
+
+    ``there`` has the addresses of all tasks that run or are ending. ``closing`` receives the sockets that the
+    caller has to close. ``settle`` waits until `EarlyLoader` is no longer loading a container's table.
+    """
     changes = VipMessages()
     losses = PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, there)))
     for job in batch:
@@ -118,6 +137,9 @@ def _bring(
     losses: PairCache[tuple[frozenset[str], frozenset[str]]],
     closing: ExitStack,
 ) -> None:
+    """Brings one container's table to ``job.want``, reading it first if its content is not known. Records in the
+    job which virtual IPs have lost tasks.
+    """
     client = job.client
     if job.namespace is None:
         job.namespace = Namespace.of_process(client.pid, client.addrs)
@@ -130,12 +152,13 @@ def _bring(
         withdrawn_vips, lost = losses(job.have or {}, job.want)
         job.withdrawn, job.lost = job.withdrawn | withdrawn_vips, job.lost | lost
         job.recreated = job.namespace.bring(job.want, job.have, changes, closing)
-        # Then the table was not as it was left: somebody else has changed it.
+        # If an existing table had to be recreated, another program has changed it.
         job.repaired |= job.recreated and job.have is not None and not client.complaint
         job.have = job.want
 
 
 def _forget_flows(job: TableJob, closing: ExitStack) -> None:
+    """Deletes the conntrack flows in the job's container that the change of its table has made stale."""
     if job.namespace is None or job.error:
         return
     if job.recreated:

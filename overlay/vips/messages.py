@@ -1,5 +1,6 @@
-"""The netlink messages that change containers' tables of virtual IPs. A task that starts or ends changes the
-tables of all containers on its networks."""
+"""Builds the netlink messages that change containers' tables of virtual IPs. They are cached, as a task that
+starts or ends changes the tables of all containers on its networks.
+"""
 
 import socket
 from collections.abc import Iterator
@@ -52,14 +53,19 @@ _NUMGEN_DREG, _NUMGEN_MODULUS, _NUMGEN_TYPE, _NUMGEN_OFFSET = 1, 2, 3, 4
 
 
 class VipMessages:
-    """Caches the messages that turn one table into another, for all containers with the same two tables."""
+    """Builds and caches the netlink messages that turn one table of virtual IPs into another, for all containers
+    with the same two tables.
+    """
 
     def __init__(self) -> None:
         self._made: dict[tuple[int, int], tuple[VipTable | None, VipTable, bytes]] = {}
 
     def between(self, have: VipTable | None, want: VipTable) -> bytes:
-        """Returns the messages. ``have`` is None without a table, or with one that does not have our form. Tables
-        are compared by identity: comparing their content would take as long as sending a change."""
+        """Returns the packed netlink messages that turn the table ``have`` into ``want``. If ``have`` is None,
+        because the table is missing or not in our form, the messages create it from scratch.
+
+        The cache compares tables by identity, as comparing their content would take as long as sending a change.
+        """
         key = id(have), id(want)
         if key not in self._made:
             changes = [message for step in steps(have or {}, want) for message in _messages(step)]
@@ -96,7 +102,9 @@ def _messages(step: VipStep) -> Iterator[Message]:
 
 
 def _to_one_of(choices: bytes, count: int) -> Iterator[bytes]:
-    """``dnat to numgen random mod 2 map @choices``."""
+    """Yields the netlink expressions that forward a packet to a random one of the ``count`` tasks in the map
+    ``choices``: ``dnat to numgen random mod COUNT map @choices``.
+    """
     chance = number(_NUMGEN_MODULUS, count) + number(_NUMGEN_TYPE, RANDOM) + number(_NUMGEN_OFFSET, 0)
     yield expression("numgen", attr(_NUMGEN_DREG, REGISTER) + chance)
     yield expression(
@@ -106,14 +114,14 @@ def _to_one_of(choices: bytes, count: int) -> Iterator[bytes]:
 
 
 def _goto(vip: str, chain: str) -> bytes:
-    """Returns an element of the map of virtual IPs: the virtual IP goes to a chain."""
+    """Returns the element of the map of virtual IPs that sends packets for ``vip`` to ``chain``."""
     verdict = number(_VERDICT_CODE, _GOTO) + attr(_VERDICT_CHAIN, name(chain))
     return element(_vip(vip) + attr(ELEMENT_DATA | NESTED, attr(_DATA_VERDICT | NESTED, verdict)))
 
 
 @lru_cache(maxsize=1 << 16)  # each task is in the table of every container that starts
 def _task(index: int, addr: str) -> bytes:
-    """Returns an element of a virtual IP's map of tasks."""
+    """Returns the element of a virtual IP's map of tasks that maps the number ``index`` to a task's address."""
     return element(value(ELEMENT_KEY, U32.pack(index)) + value(ELEMENT_DATA, rtnetlink.addr_bytes(addr)))
 
 

@@ -26,19 +26,25 @@ class NamespaceGone(OverlayError):
 
 
 class Namespace:
-    """A container's network namespace. It is opened by its path each time, and checked to be still the same: one
-    open descriptor for each container would be more than libnftables can work with.
+    """A container's network namespace, with methods to read and change its table of virtual IPs and its conntrack
+    flows.
 
-    Methods that change something leave their sockets to ``closing``. Closing one waits some 15 ms until the kernel
-    has cleaned up behind the change, and closing those of many namespaces together takes no longer.
+    The namespace is opened by its path for each use, and checked to be still the same, because one open descriptor
+    for each container would be more than libnftables can work with.
+
+    Methods that change something leave their sockets open in ``closing``. Closing a socket waits some 15 ms until
+    the kernel has cleaned up after the change, and closing the sockets of many namespaces together takes no
+    longer.
     """
 
     def __init__(self, path: str, addrs: Collection[str]) -> None:
-        """Opens the namespace at ``path``, and sets its timeout of half-closed connections. Raises OverlayError
-        when it is gone, or does not have one of ``addrs``."""
+        """Opens the namespace at ``path``, and sets its conntrack timeout for half-closed connections. Raises
+        OverlayError if the namespace is gone, is the host's own, or has none of ``addrs``.
+        """
         self._path = path
         self._inode = 0
-        #: The number of the last change to its tables at the time when ours held ``_left``.
+        #: The namespace's nftables generation, which counts changes to any of its tables, at the time when our
+        #: table held ``_left``.
         self._nft_generation: int | None = None
         self._left: VipTable | None = None
         #: Whether there is a table that does not have our form, such as one of an earlier release.
@@ -54,7 +60,9 @@ class Namespace:
 
     @classmethod
     def of_process(cls, pid: int, addrs: Collection[str]) -> Self:
-        """Returns the namespace of process ``pid``. Raises OverlayError as the class does."""
+        """Opens the network namespace of process ``pid``. Raises OverlayError if it is gone, is the host's own, or
+        has none of ``addrs``.
+        """
         return cls(f"/proc/{pid}/ns/net", addrs)
 
     def has_process(self, pid: int) -> bool:
@@ -81,14 +89,18 @@ class Namespace:
             os.close(opened)
 
     def still_holds(self, have: VipTable) -> bool:
-        """Whether this object left the table with ``have``, and no table was changed since."""
+        """Returns whether the table of virtual IPs certainly still has the content ``have``: this object last
+        wrote or read that content, and no nftables table in the namespace has changed since.
+        """
         if self._nft_generation is None or self._left != have:
             return False
         with self._entered(), _refusals(), TableSocket() as tables:
             return tables.nft_generation() == self._nft_generation
 
     def read(self) -> VipTable | None:
-        """Returns the content of its table; None without a table, or with one that does not have our form."""
+        """Reads the container's table of virtual IPs from the kernel. Returns None if the table is missing or not
+        in our form.
+        """
         with self._entered():
             with _refusals(), TableSocket() as tables:
                 self._nft_generation = tables.nft_generation()
@@ -99,8 +111,10 @@ class Namespace:
             return self._left
 
     def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages, closing: ExitStack) -> bool:
-        """Changes its table from ``have`` (None: there is no table) to ``want``. Returns whether the table was
-        recreated. Raises OverlayError."""
+        """Changes the container's table of virtual IPs from ``have`` to ``want``. The table is loaded whole if
+        ``have`` is None, or if the kernel refuses the incremental change. Returns whether it was loaded whole.
+        Raises OverlayError.
+        """
         with self._entered():
             if have is not None and self._change(changes.between(have, want), closing):
                 self._left = want
@@ -112,7 +126,9 @@ class Namespace:
             return True
 
     def _change(self, batch: bytes, closing: ExitStack) -> bool:
-        """Returns False when the table is not as it was left; then nothing was changed."""
+        """Applies an incremental change to the table, and returns True. Returns False, having changed nothing, if
+        the kernel refuses the change because the table is not as expected.
+        """
         if not batch:
             return True
         try:
@@ -128,7 +144,9 @@ class Namespace:
         return True
 
     def _commit(self, batch: bytes, closing: ExitStack) -> None:
-        """Applies the batch. Raises OSError when the kernel refuses it."""
+        """Sends a batch of nftables messages to the kernel as one transaction. Raises OSError if the kernel
+        refuses it.
+        """
         with _refusals():
             tables = closing.enter_context(TableSocket())
         tables.commit(batch, self._nft_generation)
@@ -141,12 +159,12 @@ class Namespace:
         quiet_at: int | None,
         closing: ExitStack,
     ) -> int | None:
-        """Forgets the stale flows to ``vips`` after tasks were withdrawn, some of which are ``lost``.
+        """Deletes the container's stale conntrack flows to ``vips`` after tasks were withdrawn from them. ``lost``
+        has the addresses of those tasks that have ended, and ``want`` is the table's present content.
 
-        ``want`` is the table's present content. Searching for flows is slow, so it is skipped if no task is lost
-        and the table's counter still has the value ``quiet_at``, at which there were no flows without a
-        connection. Returns the ``quiet_at`` for the next call, None while there are such flows. Raises
-        OverlayError.
+        Searching for flows is slow, so the search for UDP and ICMP flows is skipped if the table's counter of such
+        flows still has the value ``quiet_at``, at which there were none. Returns the ``quiet_at`` for the next
+        call, or None while such flows exist. Raises OverlayError.
         """
 
         def stale(flow: Flow) -> bool:
@@ -169,8 +187,9 @@ class Namespace:
             return None if any(flow.sent_to in want for flow in staying) else counted
 
     def forget_early(self, want: VipTable, closing: ExitStack) -> None:
-        """Forgets flows to virtual IPs from before there was a table, or while it was damaged, so that repeated
-        packets are routed again. Raises OverlayError."""
+        """Deletes the flows to virtual IPs that began before the table existed, or while it was damaged, so that
+        retransmitted packets are routed again. Raises OverlayError.
+        """
         with self._entered():
             conntrack = closing.enter_context(Conntrack())
             if conntrack.count():

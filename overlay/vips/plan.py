@@ -1,9 +1,18 @@
 """Computes the content of a container's table of virtual IPs, and the steps that bring it there. Pure.
 
-Each container has, in its own network namespace, a table that turns a service's virtual IP into the address of one
-of its ready tasks, for each new connection that the container opens. So the client's address stays unchanged, no
-proxy is involved, and a task can connect to its own service. The virtual IP of a service without ready tasks
-refuses connections at once.
+The rules:
+
+- Each container has an nftables table in its own network namespace. For each new connection that the container
+  opens, the table turns a service's virtual IP into the address of a random ready task. So the client's address
+  stays unchanged, no proxy is involved, and a task can connect to its own service.
+- The virtual IP of a service without ready tasks refuses connections at once.
+- A table is loaded whole into a container that has none, and afterwards changed only where it differs, each time
+  in one transaction. So one more task costs the same, however many there are.
+- Open connections stay with their task until the task is gone.
+- UDP and ICMP flows move to another task as soon as their task is withdrawn, as the kernel cannot tell when they
+  end.
+
+The table looks like this:
 
     table ip pswarm
       map vips           virtual IP -> goto its chain, or refuse without ready tasks
@@ -11,15 +20,10 @@ refuses connections at once.
       chain out          (nat, output) for TCP, UDP, SCTP and ICMP: ip daddr vmap @vips
       chain refuse       reset or unreachable
       map t<hex>         one per virtual IP: its tasks' addresses, numbered from 0
-      chain v<hex>       one per virtual IP: count all but TCP, then dnat to one of its tasks, by chance
+      chain v<hex>       one per virtual IP: count all but TCP, then dnat to a random task
 
-The kernel consults a nat chain for the first packet of a flow only. A chain for all packets would take 2 % of the
-time of each, whatever is in it.
-
-A table is loaded whole into a container that has none, and then changed where it differs, each time in one
-transaction: another task costs the same, however many there are. Open connections stay with their task until it is
-gone. The kernel cannot tell when a flow without a connection ends, so those are routed to another task as soon as
-their own is withdrawn.
+It has only a nat chain, which the kernel consults for the first packet of a flow. A chain for all packets would
+add 2 % to the time of each packet, whatever is in the chain.
 """
 
 import ipaddress
@@ -47,8 +51,9 @@ DATAGRAM_PROTOCOLS = (17, 1)
 
 
 class ReadyTasks:
-    """The addresses of ready tasks, in order, by service and network. Those of a service are sorted again only
-    when they change."""
+    """An index of the sorted addresses of ready tasks, by service and network. A service's addresses are sorted
+    again only when they change.
+    """
 
     def __init__(self) -> None:
         self._endpoints = TermIndex[EndpointKey, EndpointEntry, tuple[str, str]](
@@ -57,7 +62,7 @@ class ReadyTasks:
         self._addrs: dict[tuple[str, str], tuple[str, ...]] = {}
 
     def follow(self, endpoints: Mapping[EndpointKey, EndpointEntry]) -> None:
-        """Has the tasks among these endpoints from now on."""
+        """Updates the index to the ready tasks among ``endpoints``."""
         for place in self._endpoints.follow(endpoints):
             addrs = [endpoint.addr for endpoint in self._endpoints[place] if is_ipv4(endpoint.addr)]
             self._addrs[place] = tuple(sorted(addrs, key=inet_aton))
@@ -65,17 +70,17 @@ class ReadyTasks:
                 del self._addrs[place]
 
     def behind(self, service_id: str, network_id: str) -> tuple[str, ...]:
-        """Returns the addresses of a service's tasks on a network."""
+        """Returns the sorted addresses of a service's ready tasks on a network."""
         return self._addrs.get((service_id, network_id), ())
 
 
 def tables(
     state: OverlayState, network_sets: Iterable[frozenset[str]], tasks: ReadyTasks | None = None
 ) -> dict[frozenset[str], VipTable]:
-    """Returns the table for each set of networks that a container is on. ``tasks`` saves work if it has followed
-    an earlier state.
+    """Returns the desired table of virtual IPs for each of ``network_sets``, the sets of networks that containers
+    are on. Passing the ``tasks`` index from an earlier call saves work.
 
-    What is stored in etcd becomes part of commands, so only addresses in their usual form are accepted.
+    Addresses from etcd become part of commands, so only IPv4 addresses in their usual form are accepted.
     """
     tasks = ReadyTasks() if tasks is None else tasks
     tasks.follow(state.endpoints)
@@ -94,22 +99,27 @@ def tables(
 
 
 class VipAction(Enum):
-    """What a step does with virtual IPs, or with the chain of one."""
+    """The kinds of change to a container's table of virtual IPs. Each virtual IP with ready tasks has a chain and
+    a map of tasks, besides its entry in the map of virtual IPs.
+    """
 
-    UNMAP = auto()  # out of the map
-    FLUSH_CHAIN = auto()  # its chain has no rules
-    DELETE_CHAIN = auto()  # its chain and its map
-    CREATE_CHAIN = auto()  # its map and its chain
-    REMOVE_TASKS = auto()  # tasks out of its map
-    ADD_TASKS = auto()  # tasks into its map
-    FILL_CHAIN = auto()  # its chain routes to the tasks of its map
-    MAP = auto()  # into the map
-    REFUSE = auto()  # into the map, to be refused
+    UNMAP = auto()  # removes entries from the map of virtual IPs
+    FLUSH_CHAIN = auto()  # removes all rules of a virtual IP's chain
+    DELETE_CHAIN = auto()  # deletes the chain and the map of tasks
+    CREATE_CHAIN = auto()  # creates the map of tasks and the chain
+    REMOVE_TASKS = auto()  # removes tasks from the map of tasks
+    ADD_TASKS = auto()  # adds tasks to the map of tasks
+    FILL_CHAIN = auto()  # adds the rules that choose a task from the map
+    MAP = auto()  # adds entries that lead to each virtual IP's chain
+    REFUSE = auto()  # adds entries that refuse connections
 
 
 class VipStep(msgspec.Struct, frozen=True):
-    """One step from a table to another. ``tasks``: numbers and addresses in a virtual IP's map; ``count``: how
-    many the map has when the chain is filled."""
+    """One change to a table of virtual IPs: the action ``what``, applied to ``vips``.
+
+    ``tasks`` has the numbers and addresses to add to or remove from a virtual IP's map of tasks. ``count`` is the
+    number of tasks in that map when the chain is filled.
+    """
 
     what: VipAction
     vips: tuple[str, ...]
@@ -138,7 +148,9 @@ def steps(have: VipTable, want: VipTable) -> Iterator[VipStep]:
 
 
 def _renumbered(vip: str, have: tuple[str, ...], want: tuple[str, ...]) -> Iterator[VipStep]:
-    """Replaces only those tasks whose number or address is new; most new tasks have the highest address."""
+    """Yields the steps that change a virtual IP's numbered map of tasks from ``have`` to ``want``. Only entries
+    whose number or address differs are replaced; they are few, as most new tasks have the highest address.
+    """
     before, after = set(enumerate(have)), set(enumerate(want))
     for what, tasks in ((VipAction.REMOVE_TASKS, before - after), (VipAction.ADD_TASKS, after - before)):
         if tasks:
@@ -156,9 +168,10 @@ def map_of(vip: str) -> str:
 
 
 def parse(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
-    """Returns a table's content from its listing in nftables' JSON; None when it does not have our form.
+    """Returns the content of a table of virtual IPs from its listing in nftables' JSON, or None if the table is
+    not in our form.
 
-    A container that may change its own network can put anything there.
+    A container that may change its own network can put anything into the table.
     """
     try:
         return _parsed(objects)
@@ -202,8 +215,9 @@ def _parsed(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
 
 
 def _addresses(rules: list[Any], name: str, choices: Mapping[str, Mapping[int, str]]) -> tuple[str, ...]:
-    """Returns the addresses that a chain routes to by the map of this name. Raises LookupError or ValueError if it
-    does not have our form."""
+    """Returns the task addresses to which a virtual IP's chain with these ``rules`` forwards, read from the map
+    ``name``. Raises LookupError or ValueError if the chain is not in our form.
+    """
     counted, ((led,),) = rules[0], rules[1:]
     target, there = led["dnat"]["addr"]["map"], choices[name]
     if "counter" not in counted[1] or target["data"] != f"@{name}" or target["key"]["numgen"]["mod"] != len(there):
@@ -212,21 +226,23 @@ def _addresses(rules: list[Any], name: str, choices: Mapping[str, Mapping[int, s
 
 
 def withdrawn(have: VipTable, want: VipTable) -> frozenset[str]:
-    """Returns the virtual IPs that have lost a task."""
+    """Returns the virtual IPs that have a task in ``have`` which they no longer have in ``want``."""
     return frozenset(vip for vip, addrs in have.items() if set(addrs) - set(want.get(vip, ())))
 
 
 def can_wait(have: VipTable, want: VipTable) -> bool:
-    """Whether ``want`` only has further tasks behind virtual IPs that lead to some already. Then every connection
-    succeeds with ``have`` too."""
+    """Returns whether the change from ``have`` to ``want`` may be delayed, because it only adds tasks to virtual
+    IPs that already have some. Every connection then succeeds with ``have`` too.
+    """
     return have.keys() == want.keys() and all(
         addrs == want[vip] or (addrs and set(addrs) <= set(want[vip])) for vip, addrs in have.items()
     )
 
 
 def gone(have: VipTable, want: VipTable, there: Collection[str]) -> frozenset[str]:
-    """Returns the addresses that some virtual IP has lost and whose task has ended, so that they are not in
-    ``there`` either."""
+    """Returns the addresses of ended tasks: those that a virtual IP has in ``have`` but not in ``want``, and that
+    are not in ``there``, the addresses of tasks that run or are ending.
+    """
     return frozenset(
         addr
         for vip, addrs in have.items()
@@ -236,11 +252,13 @@ def gone(have: VipTable, want: VipTable, there: Collection[str]) -> frozenset[st
 
 
 def is_stale(flow: Flow, vips: Collection[str], want: VipTable, lost: Collection[str] = ()) -> bool:
-    """Whether a flow to one of ``vips`` goes to a task that is no longer behind it, and would continue to do so.
+    """Returns whether a conntrack flow should be deleted, because it goes to one of ``vips`` and is forwarded to a
+    task that is no longer behind that virtual IP in ``want``.
 
-    That is a UDP client or a ping that keeps its port or number, or a connection that was not answered yet. An
-    answered one may continue while its task ends. But ``lost`` addresses will never send the packets that end it,
-    and a new connection from the same port would be taken for a part of it.
+    This applies to a UDP client or a ping that keeps its port or number, and to a connection that was not answered
+    yet. An answered connection may continue while its task ends, unless the task's address is in ``lost``. Such a
+    task will never send the packets that end the connection, and a new connection from the same port would be
+    taken for a part of it.
     """
     if flow.sent_to not in vips or flow.routed_to in want.get(flow.sent_to, ()):
         return False

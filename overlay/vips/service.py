@@ -1,14 +1,14 @@
 """Keeps every container's table of virtual IPs equal to the desired state in etcd.
 
-A thread of its own loads the tables, so that thousands of forwarding entries do not delay a container that has
-just started. The content of the tables is remembered, and read again at each ``resync``.
-
-Containers are visited in batches. A change takes a third of a millisecond each, but the kernel then needs fifteen
-to clean up. That is waited for once for a whole batch, when its changes are already in effect.
-
-Every task that starts or ends changes the table of every container. While tasks are added one after the other to a
-service that is reached already, tables follow less often the more containers there are, as nobody has to wait for
-that. All other changes follow at once. A pass compares only the tables that a change concerns.
+- A dedicated thread loads the tables, so that thousands of forwarding entries do not delay a container that has
+  just started.
+- The content of the tables is remembered, and read again at each ``resync``. A pass compares only the tables that
+  a change concerns.
+- Containers are updated in batches. A change takes a third of a millisecond, but the kernel then needs 15 ms to
+  clean up. That wait happens once for a whole batch, when its changes are already applied.
+- Every task that starts or ends changes the table of every container on its networks. Adding tasks to a service
+  that already has some is not urgent, so the more containers there are, the less often such additions are applied.
+  All other changes are applied at once.
 """
 
 import asyncio
@@ -36,27 +36,31 @@ from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
 log = get_logger("vips")
 _EMPTY: VipTable = {}
 
-#: Pause between two readings of all tables: a container whose root may change its table could cause them without
-#: end.
+#: The pause between two readings of all tables after outside changes. A container whose root may change its table
+#: could otherwise cause readings without end.
 CHECK_PAUSE_S = 1.0
 
-#: What it takes to give one table further tasks.
+#: The processor time that adding tasks to one table takes.
 _ADDITION_S = 0.0004
-#: While tasks are added, that takes one percent of a core.
+#: Limits the work of adding tasks to one percent of a core.
 _BUSY_FACTOR = 100.0
 _PAUSE_CREDIT_S = 1.0
 _MAX_PAUSE_S = 5.0
 
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 
-#: Each container holds up to three descriptors until its batch is closed, and libnftables works only with low
-#: ones.
+#: How many containers are updated in one batch. Each takes up to three descriptors until its batch is closed, and
+#: libnftables works only with low descriptors.
 BATCH = 100
 
 
 class VipService:
-    """``on_loaded`` receives each container whose virtual IPs work, ``on_repaired`` the outside changes to tables
-    that were repaired."""
+    """Maintains the table of virtual IPs in each container of this host, through which the container reaches
+    services.
+
+    ``on_loaded`` receives the ID of each container whose virtual IPs work. ``on_repaired`` receives the outside
+    changes to tables that were repaired.
+    """
 
     def __init__(
         self,
@@ -82,11 +86,12 @@ class VipService:
             debounce_s=0.0, busy_factor=_BUSY_FACTOR, credit_s=_PAUSE_CREDIT_S, max_pause_s=_MAX_PAUSE_S
         )
         self._clients: dict[str, ClientContainer] = {}
-        #: The containers that the next pass looks at. One stays here until its table is in order.
+        #: The containers that the next pass looks at. A container stays here until its table is up to date.
         self._due: set[str] = set()
-        #: The sets of networks whose containers' tables lack further tasks, and nothing else.
+        #: The sets of networks whose containers' tables lack only additional tasks, which can wait.
         self._behind: set[frozenset[str]] = set()
-        #: How often all tables had to be read again. A pass that is running then may have read them before.
+        #: How often all tables were marked to be read again. A job that was created before the last time may have
+        #: read its table too early.
         self._doubts = 0
         self._flows_complaint = ""
         self._state: OverlayState | None = None
@@ -113,7 +118,7 @@ class VipService:
         )
 
     def start(self) -> None:
-        """Starts loading tables."""
+        """Starts the threads and background loops that load containers' tables of virtual IPs."""
         self._loop = asyncio.get_running_loop()
         self._thread.start()
         self._starts.start()
@@ -123,7 +128,7 @@ class VipService:
         self._retries.start()
 
     async def stop(self) -> None:
-        """Stops loading; the tables stay and keep working."""
+        """Stops the threads and background loops. The tables stay in the containers and keep working."""
         self._starts.stop()
         await self._damages.stop()
         await self._additions.stop()
@@ -134,8 +139,9 @@ class VipService:
         self._due.clear()
 
     def set_client(self, client_id: str, addrs: Iterable[str], network_ids: Iterable[str], pid: int) -> None:
-        """Registers a container of this host on these networks; ``pid`` is one of its processes, 0 before it
-        runs."""
+        """Registers a container of this host, so that it gets the table of virtual IPs for its networks. ``pid``
+        is one of its processes, or 0 before it runs.
+        """
         wanted = ClientContainer(frozenset(addrs), frozenset(network_ids), pid)
         known = self._clients.get(client_id)
         if known is not None and (known.addrs, known.networks) == (wanted.addrs, wanted.networks):
@@ -154,25 +160,32 @@ class VipService:
         self._passes.wake()
 
     def forget_client(self, client_id: str) -> None:
-        """The container has ended, and its table with it."""
+        """Stops maintaining a container's table of virtual IPs. Call it when the container has ended, and its
+        table with it.
+        """
         self._clients.pop(client_id, None)
         self._due.discard(client_id)
 
     async def apply(self, state: OverlayState, away: Iterable[EndpointEntry] = ()) -> None:
-        """Brings all tables to this state, and returns once every virtual IP leads to tasks that are ready in it.
-        Further tasks may follow later. ``away`` are the tasks of lost hosts, which the state lacks."""
+        """Brings all containers' tables to ``state``, and returns once every virtual IP leads only to tasks that
+        are ready in that state. Additional tasks may be added later, and tables that fail are retried.
+
+        ``away`` are the tasks of lost hosts, which ``state`` lacks; connections to them are deleted from
+        conntrack.
+        """
         self._state = state
         self._away = frozenset((endpoint.network_id, endpoint.addr) for endpoint in away)
         await self._pass()
 
     def resync(self) -> None:
-        """Has all tables read and repaired soon."""
+        """Requests a pass that reads all containers' tables of virtual IPs again, and repairs them."""
         self._doubt()
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares every table with its desired content, and repairs it. Returns how many virtual IPs were
-        compared, and what cannot be repaired."""
+        """Compares every container's table with its desired content, and repairs it. Returns how many virtual IPs
+        were compared, and a finding for each table that cannot be repaired.
+        """
         self._doubt()
         await self._pass()
         held = sum(len(client.have or ()) for client in self._clients.values())
@@ -183,25 +196,28 @@ class VipService:
         ]
 
     def pids(self) -> dict[str, int]:
-        """Returns a process of each container that runs, by the container's client id."""
+        """Returns the ID of a process in each running container, by the container's client ID."""
         return {client_id: client.pid for client_id, client in self._clients.items() if client.pid}
 
     def idle_addrs(self) -> tuple[str, ...]:
-        """Returns the addresses of containers that do not run."""
+        """Returns the sorted addresses of the registered containers that have no running process."""
         return tuple(sorted(addr for client in self._clients.values() if not client.pid for addr in client.addrs))
 
     def _name(self, client_id: str) -> str:
-        """Returns the name of a container's task as users see it."""
+        """Returns the name of a container's task as users see it, or ``client_id`` if the task is not known."""
         for endpoint in self._state.endpoints.values() if self._state is not None else ():
             if endpoint.endpoint_id == client_id:
                 return endpoint_name(endpoint)
         return client_id
 
     def damaged(self) -> None:
-        """Some container's table was changed from outside: all are read and repaired soon."""
+        """Requests that all containers' tables be read and repaired, at most once in `CHECK_PAUSE_S`. Call it when
+        another program has changed some container's table.
+        """
         self._damages.wake()
 
     def _doubt(self) -> None:
+        """Marks every container's table as unknown, so that the next pass reads it again."""
         self._doubts += 1
         self._due |= self._clients.keys()
         for client in self._clients.values():
@@ -239,11 +255,13 @@ class VipService:
     async def _retry_later(self) -> None:
         self._failed_again.clear()
         await wait_at_most(self._failed_again, self._clock, self._backoff.next_s())
-        if not self._failed_again.is_set():  # otherwise the shortest wait follows
+        if not self._failed_again.is_set():  # Otherwise this loop runs again, with the shortest wait.
             self._passes.wake()
 
     def _follow(self, state: OverlayState) -> None:
-        """Computes the desired tables, and notes whose table has to follow now and whose can wait."""
+        """Computes the desired tables for ``state``. Marks the containers whose table has to change now as due,
+        and notes the tables that only gain tasks and can wait.
+        """
         if self._wanted_by is state and all(self._clients[each].networks in self._wanted for each in self._due):
             return
         before, self._wanted_by = self._wanted, state
@@ -258,8 +276,11 @@ class VipService:
                 self._due |= self._clients_on({networks})
 
     def _note_losses(self, state: OverlayState) -> None:
-        """Has the connections to newly lost tasks forgotten. No table need change for that: a task leaves them
-        already while its host is suspect, or when it is told to stop."""
+        """Marks the conntrack flows to newly lost tasks for deletion, in each container on their networks.
+
+        This is needed even if no table changes, because a task already leaves the tables while its host is
+        suspect, or when it is told to stop.
+        """
         vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
         self._unready = {key: each.addr for key, each in state.endpoints.items() if each.started is True}
         for client_id, client in self._clients.items():
@@ -270,7 +291,9 @@ class VipService:
                 self._due.add(client_id)
 
     def _add_in_time(self) -> None:
-        """Has the tables that lack further tasks follow now, or after the pause that is due."""
+        """Marks the containers whose tables lack only additional tasks as due, or schedules that for later if the
+        rate limit demands a pause.
+        """
         if not self._behind:
             return
         now_s = self._clock.monotonic()
@@ -289,7 +312,9 @@ class VipService:
         return {client_id for client_id, client in self._clients.items() if client.networks in network_sets}
 
     def _jobs(self) -> list[TableJob]:
-        """Returns the work for the containers that are due. Those that need none are no longer due."""
+        """Returns a job for each due container whose table or flows need work. The other containers are no longer
+        due, and those with a correct table are reported to ``on_loaded``.
+        """
         jobs: list[TableJob] = []
         is_same = PairCache(operator.eq)
         for client_id in sorted(self._due):
@@ -302,11 +327,14 @@ class VipService:
                 self._on_loaded(client_id)
             else:
                 jobs.append(TableJob(client_id, client, want, self._doubts))
-        # Containers without a table come first, as their names wait for it.
+        # Containers without a table come first, as the resolver holds back their DNS answers until the table is
+        # loaded.
         return sorted(jobs, key=lambda job: job.client.have is not None)
 
     def _expect(self) -> None:
-        """Has tables loaded when the expected containers start, if their content is known already."""
+        """Tells `EarlyLoader` which containers are about to start, so that it loads their tables before they run.
+        Containers whose table is empty or not computed yet are left out.
+        """
         self._starts.expect(
             {
                 client_id: ExpectedStart(client.addrs, table)
@@ -316,7 +344,7 @@ class VipService:
         )
 
     def _loaded_early(self, client_id: str, namespace: Namespace, have: VipTable) -> None:
-        """Called in the thread of `EarlyLoader`."""
+        """Passes a table that `EarlyLoader` has loaded to the event loop. It is called in the loader's thread."""
         if self._loop is not None and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._take_early, client_id, namespace, have)
 
@@ -328,14 +356,19 @@ class VipService:
             self._passes.wake()
 
     async def _in_thread(self, batch: Sequence[TableJob], there: frozenset[str]) -> None:
-        """Carries out a batch. Returns once it is in effect, while the thread still closes the sockets."""
+        """Runs a batch of jobs in the worker thread. Returns once the changes are applied, while the thread still
+        closes the sockets.
+        """
         closing = ExitStack()
         await self._thread.run(lambda: carry_out(batch, there, closing, self._starts.settle), closing.close)
 
     def _take(self, job: TableJob) -> None:
+        """Stores the result of a finished job in its container's record, and reports success, repairs and
+        errors.
+        """
         client = job.client
         if (job.error and not client.complaint) or (job.flows_error and client.stale == NO_FLOWS):
-            # What fails for the first time shall not wait as long as what keeps failing.
+            # A new failure is retried sooner than a failure that keeps recurring.
             self._backoff.reset()
             self._failed_again.set()
         before = client.have

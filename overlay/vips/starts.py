@@ -1,9 +1,9 @@
 """Loads a container's table of virtual IPs before the container's first process runs.
 
-Containers that are about to start are expected here, by their addresses. When the kernel reports that an interface
-was given one of them, the table is loaded at once, in a thread that does nothing else. This races with the engine,
-which still has to start the runtime, and nearly always wins. Otherwise the table is loaded as soon as the engine
-reports that the container runs; until then the resolver holds back answers with virtual IPs.
+Containers that are about to start are registered here by their addresses. When the kernel reports that an
+interface was given such an address, the table is loaded at once, in a thread that does nothing else. This races
+with the engine, which still has to start the runtime, and nearly always wins. Otherwise the table is loaded as
+soon as the engine reports that the container runs; until then the resolver holds back answers with virtual IPs.
 """
 
 import threading
@@ -20,14 +20,18 @@ from pyswarm.overlay.vips.plan import VipTable
 
 
 class ExpectedStart(msgspec.Struct, frozen=True):
-    """A container that is about to start, and the content of its table."""
+    """A container that is about to start: its addresses, and the table of virtual IPs to load into it."""
 
     addrs: frozenset[str]
     want: VipTable
 
 
 class EarlyLoader:
-    """``on_loaded`` is called in the thread, with the container, its namespace and the content of its table."""
+    """Loads the table of virtual IPs into a starting container as soon as the container gets its address.
+
+    ``on_loaded`` is then called in the loader's thread, with the container's ID, its namespace and the content of
+    its table.
+    """
 
     def __init__(self, on_loaded: Callable[[str, Namespace, VipTable], None]) -> None:
         self._on_loaded = on_loaded
@@ -41,23 +45,29 @@ class EarlyLoader:
         self._closer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="overlay-starts-close")
 
     def start(self) -> None:
-        """Starts listening. If the kernel does not allow it, tables are loaded once containers run."""
+        """Starts watching for addresses that are added in containers. If the kernel does not allow that, tables
+        are loaded only once containers run.
+        """
         self._watcher.start()
 
     def stop(self) -> None:
-        """Stops listening."""
+        """Stops watching for addresses, and loads no more tables."""
         self.expect({})
         self._watcher.stop()
         self._closer.shutdown(wait=False)
 
     def expect(self, starts: Mapping[str, ExpectedStart]) -> None:
-        """Expects these containers from now on, and no others."""
+        """Replaces the set of containers that are about to start, whose tables are loaded when they get their
+        addresses.
+        """
         with self._turn:
             self._expected = dict(starts)
             self._by_addr = {addr: client_id for client_id, start in starts.items() for addr in start.addrs}
 
     def settle(self, client_id: str) -> None:
-        """Stops expecting a container. Returns once this thread does not touch its table any more."""
+        """Cancels the early loading of a container's table. If the table is just being loaded, blocks until that
+        has finished.
+        """
         with self._turn:
             self._expected.pop(client_id, None)
             self._turn.wait_for(lambda: self._loading != client_id)
