@@ -1,4 +1,5 @@
-"""Reads the ports of the tasks' bridges, and changes the elements of the table. Blocking; raises OSError.
+"""Reads the ports of the tasks' bridges, and builds the netlink messages that change the elements of the
+anti-spoofing table. Blocking; raises OSError.
 
 A container without NET_ADMIN cannot change its interfaces, so what the kernel reports of them is what the engine
 has assigned. Elements are changed without libnftables, whose lock another thread may hold for longer than a
@@ -26,7 +27,9 @@ _ETHERNET = struct.pack("=H", 1)  # ARPHRD_ETHER
 
 
 def link_reports(data: bytes) -> Iterator[LinkReport | None]:
-    """Yields what a datagram reports of ports and removed devices, and None for each change of an address."""
+    """Parses a datagram of rtnetlink notifications. Yields a report for each bridge port that has changed and each
+    device that was removed, and None for each change of an address.
+    """
     for kind, _, _, start, end in rtnetlink.messages(data):
         if kind not in (rtnetlink.RTM_NEWLINK, rtnetlink.RTM_DELLINK):
             yield None
@@ -39,7 +42,7 @@ def link_reports(data: bytes) -> Iterator[LinkReport | None]:
 
 
 def read_bridges(route: RouteSocket) -> dict[int, Bridge]:
-    """Returns the bridges that tasks use, by index."""
+    """Returns the host's bridges that tasks use, by interface index."""
     held = list(route.held_addresses(socket.AF_INET))
     found = {}
     for index, _, attrs in route.links("bridge"):
@@ -57,13 +60,17 @@ def read_bridges(route: RouteSocket) -> dict[int, Bridge]:
 
 
 def _learns_from_link_local(attrs: rtnetlink.Attrs) -> bool:
-    """False too if the kernel has no such setting."""
+    """Returns whether a bridge learns MAC addresses from frames to link-local addresses, because its option
+    ``no_linklocal_learn`` is off. Returns False if the kernel has no such option.
+    """
     options = nested(nested(attrs, rtnetlink.IFLA_LINKINFO), _INFO_DATA).get(_BOOLEAN_OPTIONS)
     return options is not None and not _VALUES_AND_MASK.unpack(options)[0] & _NO_LINK_LOCAL_LEARN
 
 
 def stop_unchecked_learning(route: RouteSocket, bridges: Mapping[int, Bridge]) -> None:
-    """Sets ``no_linklocal_learn`` where it is missing. A bridge that refuses is tried again by the next pass."""
+    """Sets ``no_linklocal_learn`` on the bridges that lack it, so that they learn no MAC addresses from frames
+    that the rules cannot see. A bridge that refuses is tried again when the bridges are next read.
+    """
     option = attr(_BOOLEAN_OPTIONS, _VALUES_AND_MASK.pack(_NO_LINK_LOCAL_LEARN, _NO_LINK_LOCAL_LEARN))
     info = attr(rtnetlink.IFLA_INFO_KIND, b"bridge\0") + attr(_INFO_DATA, option)
     indexes = (index for index, bridge in bridges.items() if bridge.learns_unchecked)
@@ -73,8 +80,9 @@ def stop_unchecked_learning(route: RouteSocket, bridges: Mapping[int, Bridge]) -
 def read_ports(
     route: RouteSocket, number: int, bridges: Mapping[int, Bridge]
 ) -> Iterator[tuple[BridgePort, bool]]:
-    """Yields the ports on ``bridges`` that lead into the namespace with this number, and whether the interface at
-    their other end has an address. There are none if the namespace is gone."""
+    """Yields the ports on ``bridges`` that lead into the network namespace with the ID ``number``, each with
+    whether the interface at its other end has an address. Yields nothing if the namespace is gone.
+    """
     try:
         inside = list(route.veths(number))
         held = list(route.held_addresses(socket.AF_INET, number))
@@ -92,8 +100,12 @@ def read_ports(
 
 
 def forget_neighbours(route: RouteSocket, bridge_index: int, port: BridgePort) -> None:
-    """Has the host forget the MAC of an earlier container with a new port's address. Engines that choose random
-    MACs announce them, but their first announcement may come before the port is in the table."""
+    """Deletes the host's ARP entries for a new port's addresses, which may still have the MAC address of an
+    earlier container.
+
+    Engines that choose random MAC addresses announce them, but the first announcement may come before the port is
+    in the table.
+    """
     route.send(
         [
             rtnetlink.entry_message(
@@ -105,7 +117,9 @@ def forget_neighbours(route: RouteSocket, bridge_index: int, port: BridgePort) -
 
 
 def element_changes(have: Elements, want: Elements) -> bytes:
-    """Returns the batch that turns one content of the sets into another; empty if they are equal."""
+    """Returns the netlink batch that changes the elements of the anti-spoofing table's sets from ``have`` to
+    ``want``. It is empty if both are equal.
+    """
     messages: list[nftmessages.Message] = []
     for name, types in plan.SETS.items():
         of = nftmessages.name(name)
@@ -115,7 +129,9 @@ def element_changes(have: Elements, want: Elements) -> bytes:
 
 
 def lease_change(*, is_held: bool) -> bytes:
-    """Returns the batch that renews the lease, or ends it."""
+    """Returns the netlink batch that renews the lease or, if ``is_held`` is false, ends it. The lease is an
+    expiring set element; while it exists, unknown ports are cut off.
+    """
     of = nftmessages.name(plan.LEASE)
     held = [nftmessages.element(nftmessages.value(nftmessages.ELEMENT_KEY, _ETHERNET))] if is_held else []
     messages = [nftmessages.flush_set(of), *nftmessages.put_elements(of, held)]

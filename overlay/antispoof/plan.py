@@ -1,10 +1,15 @@
-"""Decides which source addresses each port of the tasks' bridges may use, and returns the table for that. Pure.
+"""Decides which source addresses each port of the tasks' bridges may use, and builds the nftables table that
+enforces this. Pure.
 
-The rules name ports and never bridges, as many kernels cannot match a port's bridge (``nft_meta_bridge``). So a
-port that is not in the table yet is stopped by whom its frames would reach, and by whom they name as the sender.
-
-That holds only while a daemon renews its lease. Otherwise nobody would add the port: the daemon is down, or is of
-a release without this table. Nor can the addresses of known ports stay reserved then, as the engine reuses them.
+- A checked port may send only with its container's own MAC and IP addresses.
+- The port of a container with NET_ADMIN is not checked, as the container may be a router. It still may not claim
+  the MAC address of a checked port on the cluster's bridges, nor its IP address in ARP.
+- The rules name ports and never bridges, as many kernels cannot match a port's bridge (``nft_meta_bridge``). So
+  the frames of a port that is not in the table yet are dropped by their destination, and by the sender that they
+  claim.
+- Unknown ports are cut off only while a daemon renews its lease, a set element that expires. Without a lease
+  nobody would add the port: the daemon is down, or is of a release without this table. Nor can the addresses of
+  known ports stay reserved then, as the engine reuses them.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -20,11 +25,12 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
 FAMILY: Final = "bridge"
 TABLE: Final = "pyswarm_antispoof"
-#: Tasks without a network of the cluster run there, beside the containers of the host's owner.
+#: Docker's default bridge. Tasks without a network of the cluster run there, beside the containers of the host's
+#: owner.
 DEFAULT_BRIDGE: Final = "docker0"
 #: The bridges that tasks may share with the containers of the host's owner.
 SHARED_BRIDGES: Final = frozenset({DEFAULT_BRIDGE, *EGRESS_BRIDGES} - {EGRESS_DEVICE})
-#: A set with one element, which every frame matches until it expires.
+#: The name and timeout of the lease: a set with one element, which every frame matches until it expires.
 LEASE, LEASE_S = "lease", 15
 #: The ports of the cluster's bridges, and the ports on any bridge whose sources are checked.
 PORTS, CHECKED = "ports", "checked"
@@ -34,7 +40,7 @@ SETS: Final = {
     CHECKED: ("ifname",),
     "own_mac": ("ifname", "ether_addr"),
     "own": ("ifname", "ether_addr", "ipv4_addr"),
-    # Those of the cluster's bridges and of their checked ports, which no other port may use.
+    # The addresses of the cluster's bridges and of their checked ports, which no other port may use.
     "macs": ("ether_addr",),
     "addrs": ("ipv4_addr",),
 }
@@ -42,7 +48,7 @@ SETS: Final = {
 Elements = Mapping[str, frozenset[tuple[str, ...]]]
 """The elements of each of `SETS`."""
 
-#: Engines name their ports so.
+#: Matches the names that engines give to their ports.
 _ENGINES_PORT: Final = '"veth*"'
 _ONLY_UNKNOWN: Final = (
     f"iifname @{PORTS} accept",
@@ -52,7 +58,7 @@ _ONLY_UNKNOWN: Final = (
 #: Linux takes a frame with the VLAN id 0 for untagged, while the rules would not see what is in it.
 _NO_PRIORITY_TAG: Final = ("ether type 8021q vlan id 0 drop", "ether type 8021ad vlan id 0 drop")
 _CHAINS: Final = {
-    # Before the bridge learns the sender's MAC, and before iptables sees the frame.
+    # This chain runs before the bridge learns the sender's MAC, and before iptables sees the frame.
     "arrive": NftChain(
         ("iifname . ether saddr . ip saddr @own accept", 'iifname != "pswv*" goto check'),
         "filter hook prerouting priority -310",
@@ -85,7 +91,10 @@ _CHAINS: Final = {
 
 class Bridge(msgspec.Struct, frozen=True):
     """A bridge that tasks use, with the host's addresses on it and their subnets.
-    ``learns_unchecked``: it learns MACs from frames to link-local addresses, some of which no rule can see."""
+
+    ``learns_unchecked`` is true if the bridge learns MAC addresses from frames to link-local addresses, some of
+    which no rule can see.
+    """
 
     name: str
     mac: str
@@ -95,8 +104,11 @@ class Bridge(msgspec.Struct, frozen=True):
 
 
 class BridgePort(msgspec.Struct, frozen=True):
-    """The host's end of a container's interface. ``mac`` is that of the container's end. ``addrs`` are those of
-    all its interfaces, as Linux may send from any of them on each."""
+    """A port of a bridge that is the host's end of a container's interface.
+
+    ``mac`` is the MAC address of the container's end. ``addrs`` are the addresses of all the container's
+    interfaces, as Linux may send from any of them on each interface.
+    """
 
     name: str
     bridge: str
@@ -105,8 +117,10 @@ class BridgePort(msgspec.Struct, frozen=True):
 
 
 class Sender(msgspec.Struct, frozen=True):
-    """What the agent knows of a container: some of its addresses, and whether it has NET_ADMIN. ``is_awaited``: it
-    is about to start on the default bridge, where the engine chooses its address."""
+    """What the agent knows of a container for anti-spoofing: some of its addresses, and whether it has NET_ADMIN.
+    ``is_awaited`` means that the container is about to start on the default bridge, where the engine chooses its
+    address.
+    """
 
     addrs: frozenset[str] = frozenset()
     net_admin: bool = False
@@ -114,8 +128,9 @@ class Sender(msgspec.Struct, frozen=True):
 
 
 class LinkReport(msgspec.Struct, frozen=True):
-    """The kernel's report of a port on the bridge with the index ``master``. Without one, the device was removed
-    or has left its bridge."""
+    """A kernel notification that the device ``name`` is a port of the bridge with the index ``master``. If
+    ``master`` is 0, the device was removed or has left its bridge.
+    """
 
     name: str
     master: int = 0
@@ -123,26 +138,31 @@ class LinkReport(msgspec.Struct, frozen=True):
 
 
 class Mode(Enum):
-    """How a port is treated."""
+    """Whether the source addresses of a bridge port are checked, and why."""
 
-    #: It sends from its own addresses only.
+    #: The port may send from its container's own addresses only.
     CHECKED = auto()
-    #: The same, on the default bridge, until it is known whether it is a task's.
+    #: A port on the default bridge that is checked until it is known whether it belongs to a task.
     PROVISIONAL = auto()
-    #: Its container has NET_ADMIN.
+    #: Not checked, as the port's container has NET_ADMIN.
     ROUTER = auto()
     #: Not checked: its container ran before this daemon and may be a router, or it belongs to the host's owner.
     UNCLAIMED = auto()
 
 
 def is_guarded(bridge: str) -> bool:
-    """Whether all ports of this bridge are the cluster's concern."""
+    """Returns whether the bridge belongs to the cluster, as an overlay network's bridge or as the egress bridge,
+    so that anti-spoofing covers all its ports.
+    """
     return is_overlay_bridge(bridge) or bridge == EGRESS_DEVICE
 
 
 def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[str, BridgePort]) -> bool:
-    """Whether the kernel may now differ from the known ``bridges``, by index, and ``ports``, by name. A new port
-    without a carrier sends nothing, and is reported again when it gets one."""
+    """Returns whether a kernel notification means that the known ``bridges`` (by index) or ``ports`` (by name) may
+    be out of date, so that they have to be read again.
+
+    A new port without a carrier does not count: it sends nothing, and is reported again when it gets a carrier.
+    """
     port = ports.get(report.name)
     if not report.master:
         return port is not None or any(bridge.name == report.name for bridge in bridges.values())
@@ -152,7 +172,9 @@ def is_news(report: LinkReport, bridges: Mapping[int, Bridge], ports: Mapping[st
 
 
 def modes(ports: Iterable[BridgePort], before: Mapping[str, Mode], senders: Collection[Sender]) -> dict[str, Mode]:
-    """Returns the mode of each port by its name. New ports are missing from ``before``."""
+    """Decides for each port whether its source addresses are checked, and returns these modes by port name.
+    ``before`` has the previous modes, and lacks new ports.
+    """
     net_admin = {addr: sender.net_admin for sender in senders for addr in sender.addrs}
     is_awaited = any(sender.is_awaited for sender in senders)
     return {port.name: _mode(port, before.get(port.name), net_admin, is_awaited=is_awaited) for port in ports}
@@ -160,7 +182,7 @@ def modes(ports: Iterable[BridgePort], before: Mapping[str, Mode], senders: Coll
 
 def _mode(port: BridgePort, before: Mode | None, known: Mapping[str, bool], *, is_awaited: bool) -> Mode:
     net_admin = {known[addr] for addr in port.addrs if addr in known}
-    # A router stays one, as it can change the addresses by which it was recognized.
+    # A router keeps its mode, as it can change the addresses by which it was recognized.
     if before is Mode.ROUTER or True in net_admin:
         return Mode.ROUTER
     if net_admin:
@@ -173,8 +195,12 @@ def _mode(port: BridgePort, before: Mode | None, known: Mapping[str, bool], *, i
 
 
 def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None) -> Mode | None:
-    """Returns the mode of a port that is older than this daemon; None if it is to be treated as new. ``left`` has
-    the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, if there is one."""
+    """Returns the mode of a port that existed before this daemon started, or None if the port is to be treated as
+    new.
+
+    ``left`` has the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, or is None if there is no
+    such table.
+    """
     if left is not None and port.name in left[CHECKED]:
         return Mode.CHECKED
     started_meanwhile = left is not None and port.name not in left[PORTS] and is_guarded(port.bridge)
@@ -182,8 +208,10 @@ def inherited_mode(port: BridgePort, left: Mapping[str, Collection[str]] | None)
 
 
 def elements(bridges: Iterable[Bridge], ports: Mapping[BridgePort, Mode]) -> Elements:
-    """Returns the content of the sets. Nothing of the default bridge is reserved, as the owner's containers
-    there may talk to tasks."""
+    """Returns the elements of each set in the anti-spoofing table, for these bridges and ports.
+
+    No address on the default bridge is reserved, as the host owner's containers there may talk to tasks.
+    """
     ours = {
         port
         for port, mode in ports.items()
@@ -209,7 +237,9 @@ def subnets(bridges: Iterable[Bridge]) -> frozenset[str]:
 
 
 def table(content: Elements, guarded_subnets: Iterable[str]) -> NftTable:
-    """Returns the table."""
+    """Returns the anti-spoofing nftables table, with ``content`` in its sets and with the subnets of the cluster's
+    bridges.
+    """
     sets = {
         name: NftSet("set", f"type {' . '.join(types)}", {_text(types, each): "" for each in content[name]})
         for name, types in SETS.items()

@@ -1,4 +1,6 @@
-"""Keeps the table equal to the ports that the kernel has. Blocking, and safe for several threads."""
+"""Keeps the anti-spoofing nftables table in sync with the bridge ports that the kernel has. Blocking, and safe for
+several threads.
+"""
 
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -17,13 +19,17 @@ from pyswarm.overlay.mesh.table_reconciler import TableReconciler
 
 
 class PortReconciler:
-    """``senders`` returns what the agent knows now. Each method raises OverlayError; `run` continues then."""
+    """Reads the ports of the tasks' bridges from the kernel, and updates the anti-spoofing table to match them.
+
+    ``senders`` returns what the agent currently knows of the containers. After a method has raised OverlayError,
+    the next `run` continues the work.
+    """
 
     def __init__(self, senders: Callable[[], Collection[Sender]]) -> None:
         self._senders = senders
         self._lock = threading.Lock()
         self._table = TableReconciler(plan.TABLE, plan.FAMILY)
-        #: Stays open, as closing it waits some 10 ms for the kernel.
+        #: The netlink socket for changing elements. It stays open, as closing it waits some 10 ms for the kernel.
         self._socket: TableSocket | None = None
         self._open = ExitStack()
         self._is_closed = False
@@ -39,9 +45,12 @@ class PortReconciler:
         self._loaded: tuple[Elements, frozenset[str]] | None = None
 
     def run(self, reports: Collection[LinkReport] | None, *, compare: bool) -> list[Finding]:
-        """Follows the senders, and the ports that have come and gone. ``reports`` are all since the last call, or
-        None if anything may have changed. With ``compare`` it looks at the table too, and returns its outside
-        changes."""
+        """Updates the anti-spoofing table to the current containers and bridge ports.
+
+        ``reports`` are all kernel notifications since the last call, or None if anything may have changed. With
+        ``compare``, the table in the kernel is checked too. Returns the changes by other programs that were
+        repaired.
+        """
         with self._turn() as route:
             if self._is_closed:
                 return []
@@ -55,14 +64,16 @@ class PortReconciler:
             return self._apply(compare=compare)
 
     def admit(self, number: int) -> None:
-        """Adds the ports of the namespace with this number, in which an interface was just given an address."""
+        """Adds the ports of a starting container to the anti-spoofing table, so that it can send. ``number`` is
+        the ID of its network namespace, in which an interface was just given an address.
+        """
         with self._turn() as route:
             if self._is_closed or self._loaded is None:
                 return
             if not (new := self._read(route, number)):
                 self._read_bridges(route)  # it may be the first container of a new bridge
                 new = self._read(route, number)
-            # The engine may reuse the addresses of a container whose end has not been followed yet.
+            # The engine may reuse the addresses of an ended container whose port is still in the table.
             addrs = {addr for port in new for addr in port.addrs}
             for name in [name for name, port in self._ports.items() if not addrs.isdisjoint(port.addrs)]:
                 if index_of(name) is None:
@@ -74,13 +85,17 @@ class PortReconciler:
                     kernel.forget_neighbours(route, egress[port.bridge], port)
 
     def renew_lease(self) -> None:
-        """Keeps ports that are not in the table cut off for another `plan.LEASE_S`."""
+        """Renews the lease in the anti-spoofing table, which keeps ports that are not in the table cut off for
+        another `plan.LEASE_S`.
+        """
         with self._lock:
             if not self._is_closed:
                 self._set_lease(is_held=True)
 
     def close(self, *, remove: bool) -> None:
-        """Ends all changes, and the lease. The table stays, unless it is to be removed."""
+        """Stops changing the anti-spoofing table, and ends the lease, so that unknown ports are no longer cut off.
+        Deletes the table only if ``remove`` is true.
+        """
         with self._lock:
             self._is_closed = True
             self._set_lease(is_held=False)
@@ -116,8 +131,12 @@ class PortReconciler:
         kernel.stop_unchecked_learning(route, self._bridges)
 
     def _read(self, route: RouteSocket, number: int) -> list[BridgePort]:
-        """Reads the ports of a namespace, and returns the new ones. Until an interface has its address, the engine
-        may change its MAC."""
+        """Reads and records the bridge ports of the network namespace with the ID ``number``, and returns those
+        that were not known before.
+
+        A new port is skipped until its interface has an address, as the engine may change its MAC address until
+        then.
+        """
         found = [
             port
             for port, has_addr in kernel.read_ports(route, number, self._bridges)
@@ -139,7 +158,7 @@ class PortReconciler:
 
     def _load(self, content: Elements, *, compare: bool) -> list[Finding]:
         subnets = plan.subnets(self._bridges.values())
-        # Elements first and apart, so that new ports are let in even while libnftables fails.
+        # Elements are changed first and separately, so that new ports are admitted even while libnftables fails.
         if self._loaded is not None:
             loaded_content, loaded_subnets = self._loaded
             with suppress(OSError):  # the table was changed from outside
@@ -164,14 +183,16 @@ class PortReconciler:
         try:
             self._socket.commit(batch)
         except OSError:
-            # Further refusals of this batch would be taken for those of the next.
+            # The socket is replaced, as further errors for this batch would be taken for errors of the next.
             self._open.close()
             self._socket = None
             raise
 
 
 def _left_ports() -> dict[str, list[str]] | None:
-    """Returns the ports in the table of an earlier process; None if there is no table."""
+    """Returns the port names in the sets `PORTS` and `CHECKED` of the table that an earlier daemon left, by set
+    name. Returns None if the table cannot be listed, as when there is none.
+    """
     with suppress(OverlayError), Nft() as nft:
         sets = [entry["set"] for entry in nft.listing(f"list table {plan.FAMILY} {plan.TABLE}") if "set" in entry]
         found = {each["name"]: each.get("elem", []) for each in sets}

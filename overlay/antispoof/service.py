@@ -1,9 +1,11 @@
-"""Keeps containers from sending with the addresses of others.
+"""Keeps containers from sending with the addresses of other containers or of the host.
 
-A port is cut off until it is in the table. It is added when the kernel reports its address, which nearly always is
-before the container's first process runs. Passes follow the rest: what the agent says of containers, ports and
-bridges that come and go, and outside changes. A pass reads the kernel only if a report tells of something that is
-not known yet. The table stays when the daemon ends, but cuts off no new port.
+- A bridge port is cut off until it is in the anti-spoofing table. It is added when the kernel reports its address,
+  which nearly always happens before the container's first process runs.
+- Background passes handle everything else: what the agent says of containers, ports and bridges that come and go,
+  and outside changes. A pass reads the kernel only to compare the table, or if something may have changed that is
+  not known yet.
+- The table stays when the daemon ends, but then cuts off no new port.
 """
 
 import socket
@@ -25,7 +27,7 @@ from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
 
-#: Between passes, while containers start and end.
+#: The pause between passes, which limits their rate while containers start and end.
 _PAUSE_S = 0.2
 #: After so many failures in a row, a warning is logged.
 _FAILURES = 3
@@ -43,7 +45,9 @@ class BridgeMonitor(KernelNotifications):
         self._reports: set[LinkReport] | None = set()
 
     def take_reports(self) -> set[LinkReport] | None:
-        """Returns the reports since the last call; None if addresses have changed, or reports were lost."""
+        """Returns and clears the link notifications received since the last call. Returns None if addresses have
+        changed or notifications were lost, so that anything may have changed.
+        """
         reports, self._reports = self._reports, set()
         return reports
 
@@ -61,7 +65,12 @@ class BridgeMonitor(KernelNotifications):
 
 
 class AntiSpoofing:
-    """``on_repaired`` receives what was repaired. If the table cannot be loaded, containers run without it."""
+    """Keeps this host's containers from sending with forged source addresses, by maintaining an nftables table for
+    their bridge ports.
+
+    ``on_repaired`` receives the outside changes that were repaired. If the table cannot be loaded, containers run
+    without it.
+    """
 
     def __init__(
         self,
@@ -71,7 +80,7 @@ class AntiSpoofing:
     ) -> None:
         self._clock = clock
         self._on_repaired = on_repaired
-        #: Replaced and never changed, as other threads read it.
+        #: The known containers by ID. The dict is replaced and never mutated, as other threads read it.
         self._senders: dict[str, Sender] = {}
         self._reconciler = PortReconciler(self._known)
         self._thread = KernelThread("overlay-antispoof")
@@ -83,7 +92,9 @@ class AntiSpoofing:
         self._complaint = ""
 
     def start(self) -> None:
-        """Starts watching, and loads the table."""
+        """Starts watching bridges and addresses, and requests a first pass, which loads the anti-spoofing
+        table.
+        """
         self._thread.start()
         self._monitor.start()
         self._watcher.start()
@@ -91,7 +102,9 @@ class AntiSpoofing:
         self.resync()
 
     async def stop(self) -> None:
-        """Stops watching; the table stays."""
+        """Stops watching bridges and addresses, and ends the lease. The anti-spoofing table stays in the
+        kernel.
+        """
         self._watcher.stop()
         self._monitor.stop()
         await self._passes.stop()
@@ -100,17 +113,17 @@ class AntiSpoofing:
         self._thread.stop()
 
     async def keep_lease(self) -> None:
-        """Renews the lease until cancelled."""
+        """Regularly renews the lease that keeps unknown bridge ports cut off, until it is cancelled."""
         while True:
             await self._clock.sleep(LEASE_S / 3)
             await self._thread.run(self._reconciler.renew_lease)
 
     async def leave(self) -> None:
-        """Removes the table for good."""
+        """Removes the anti-spoofing table and stops maintaining it, as this host leaves the swarm."""
         await self._thread.run(lambda: self._reconciler.close(remove=True))
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Takes what the agent knows of a container."""
+        """Records a container's addresses and privileges, and requests a pass if they have changed."""
         if self._senders.get(client_id) != sender:
             self._senders = {**self._senders, client_id: sender}
             self._passes.wake()
@@ -122,12 +135,14 @@ class AntiSpoofing:
             self._passes.wake()
 
     def resync(self) -> None:
-        """Has the table compared soon."""
+        """Requests a pass that compares the anti-spoofing table with the kernel, and repairs it."""
         self._in_doubt = True
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares the table, and repairs it. Returns how many containers are known, and why it cannot be kept."""
+        """Compares the anti-spoofing table with the kernel now, and repairs it. Returns the number of known
+        containers, and a finding if the table cannot be loaded.
+        """
         self._in_doubt = True
         await self._pass()
         failed = [Finding("table", FAILED, f"{_UNCHECKED}: {self._complaint}", repaired=False)]
@@ -150,7 +165,9 @@ class AntiSpoofing:
             self._on_repaired(found)
 
     def _failed(self, reason: str) -> None:
-        """The first failures are retried at once, as a firewall may just have changed the table."""
+        """Records a failed pass. The first failures in a row are retried without waiting for an event, as a
+        firewall may just have changed the table. After that, a warning is logged once.
+        """
         self._failures += 1
         self._complaint = f"{reason}; {_NEEDS}"
         self._in_doubt = True

@@ -1,11 +1,14 @@
-"""Answers names of the cluster, given the state in etcd and the networks of who asks. Pure.
+"""Answers DNS queries for the cluster's names, given the state in etcd and the networks of the client. Pure.
 
-What a name stands for is found when somebody asks for it, so that a new state costs little, however many tasks
-there are.
+- A client finds only the names on its own networks, and gets the addresses on one of these networks.
+- A service's name or alias resolves to its virtual IP or, without one, to its ready tasks. ``tasks.NAME`` resolves
+  to its ready tasks.
+- A container has its names and hostnames unless a service has the same name on that network.
+- A limited operator must not get the requests of other stacks by choosing an alias or a hostname. So the holders
+  of a name are ranked, and only those of the best rank on the client's networks are returned. In a swarm without
+  such operators, all holders have the same rank.
 
-A limited operator must not get the requests of other stacks by choosing an alias or a hostname. So the holders of
-a name are ranked, and only those of the best rank on the client's networks are returned. In a swarm without such
-operators all have the same rank.
+A name is resolved only when somebody asks for it, so that a new state costs little, however many tasks there are.
 """
 
 import ipaddress
@@ -27,10 +30,10 @@ _NOTHING = OverlayState()
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """What the cluster answers. Without addresses and name: the name exists, but has nothing of the kind asked
-    for.
+    """The cluster's answer to a DNS query: addresses, or the ``name`` for a reverse lookup.
 
-    ``virtual``: a virtual IP is among the addresses, which works only once the asker's table is loaded.
+    With neither of them and NOERROR, the name exists but has no record of the requested type. ``virtual`` is true
+    if a virtual IP is among the addresses, which works only once the client's table of virtual IPs is loaded.
     """
 
     addrs: tuple[str, ...] = ()
@@ -40,19 +43,24 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class _Rank(IntEnum):
-    """Who holds a name, as a client sees it; the best first."""
+    """The precedence of a service or container that holds a DNS name, from the point of view of one client. A
+    lower value wins.
+    """
 
     OWN_STACK = auto()
     NOT_ISOLATED = auto()
-    #: Of another isolated stack. Service names are unique in the swarm, and so are those derived from them.
+    #: A service or task name of another isolated stack. Service names are unique in the swarm, and so are the
+    #: names derived from them.
     SERVICE_NAME = auto()
     ALIAS = auto()
 
 
 class _Records(msgspec.Struct):
-    """What a name stands for: addresses by network. ``virtual`` has the virtual IPs among them, and ``idle`` those
-    without a ready task behind them. ``unlisted`` has the containers with this name that others do not find yet,
-    or any more."""
+    """The addresses to which one DNS name resolves, by network.
+
+    ``virtual`` has the virtual IPs among them, and ``idle`` the virtual IPs without a ready task. ``unlisted`` has
+    the containers with this name that other containers do not find yet, or no longer find.
+    """
 
     addrs: dict[str, dict[str, None]] = {}
     virtual: set[str] = set()
@@ -60,12 +68,18 @@ class _Records(msgspec.Struct):
     unlisted: list[EndpointEntry] = []
 
     def add(self, network_id: str, addrs: Iterable[str]) -> None:
-        """Adds a network, or more addresses to one that is there."""
+        """Adds addresses for the name on a network. With no addresses, it still records that the name exists on
+        that network.
+        """
         self.addrs.setdefault(network_id, {}).update(dict.fromkeys(addrs))
 
     def add_containers(self, endpoints: Sequence[EndpointEntry]) -> None:
-        """Adds containers that have this as a name of their own. One that has only started counts if none is
-        ready, so that a task's successor gets the name once it is healthy."""
+        """Adds the addresses of containers that have this name as their own, and notes the containers that are
+        left out in ``unlisted``.
+
+        A container that has started but is not ready is listed only if no container with the name is ready on its
+        network. So a task's successor takes over the name once it is healthy.
+        """
         with_ready = {endpoint.network_id for endpoint in endpoints if endpoint.ready}
         for endpoint in endpoints:
             if endpoint.ready or (endpoint.started and endpoint.network_id not in with_ready):
@@ -78,29 +92,30 @@ class _Records(msgspec.Struct):
 
 
 class ClusterNames:
-    """The names in one state of the cluster, in lower case, with their addresses by network: virtual IPs, or those
-    of containers."""
+    """An index of the cluster's DNS names, which answers queries from the state last given to `follow`. Names are
+    in lower case, and resolve to virtual IPs or container addresses, by network.
+    """
 
     def __init__(self, state: OverlayState = _NOTHING) -> None:
         self._state = _NOTHING
         self._endpoints = TermIndex[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = TermIndex[str, ServiceEntry, str](_service_names)
-        # By name and the client's isolated stack, for the queries since the last state.
+        # Caches the results of `_ranked` for the current state, by name and the client's isolated stack.
         self._meanings: dict[tuple[str, str], dict[_Rank, _Records]] = {}
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
-        self._network_ids: dict[str, set[str]] = {}  # by name in lower case
+        self._network_ids: dict[str, set[str]] = {}  # by network name in lower case
         self._ranks: dict[str, int] = {}  # by network id
         self.follow(state)
 
     def follow(self, state: OverlayState) -> None:
-        """Answers from this state from now on."""
+        """Updates the index to ``state``, from which later queries are answered."""
         if state is self._state:
             return
         before, self._state = self._state, state
         self._endpoints.follow(state.endpoints)
         self._services.follow(state.services)
         if state.networks != before.networks:
-            # Encrypted ones first, then the order in which Docker searches a container's networks.
+            # Encrypted networks come first, then the order in which Docker searches a container's networks.
             networks = sorted(
                 state.networks.values(),
                 key=lambda n: (n.transport is not NetworkTransport.ENCRYPTED, bool(n.internal), n.name),
@@ -113,6 +128,9 @@ class ClusterNames:
         self._meanings.clear()
 
     def _ranked(self, name: str, client_stack: str = "") -> dict[_Rank, _Records]:
+        """Returns the records of a name for each rank of its holders, as a client in ``client_stack`` sees
+        them.
+        """
         ranked = self._meanings.get((name, client_stack))
         if ranked is None:
             holders = defaultdict[_Rank, tuple[list[ServiceEntry], list[EndpointEntry]]](lambda: ([], []))
@@ -121,11 +139,12 @@ class ClusterNames:
             for endpoint in self._endpoints[name]:
                 holders[_rank(endpoint, name, client_stack)][1].append(endpoint)
             ranked = {rank: self._find(name, *each) for rank, each in holders.items()}
-            if ranked:  # others are without end
+            if ranked:  # Unknown names are not cached, as there is no limit to their number.
                 self._meanings[name, client_stack] = ranked
         return ranked
 
     def _find(self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry]) -> _Records:
+        """Returns the records of ``name``, given the services and endpoints of one rank that hold it."""
         meaning, containers = _Records(), []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
         for endpoint in endpoints:
@@ -165,8 +184,9 @@ class ClusterNames:
         ]
 
     def _readings(self, labels: Sequence[str]) -> Iterator[tuple[str, set[str] | None]]:
-        """Yields the whole name, then each way to read it as NAME.NETWORK, with the ids of that network. Both
-        parts may contain dots."""
+        """Yields each way to interpret a queried name: first the whole name with None, then for each split into
+        NAME.NETWORK the NAME with the IDs of the networks of that name. Both parts may contain dots.
+        """
         # A dot inside a label is no separator, and no name of ours has one.
         if any("." in label for label in labels):
             return
@@ -176,23 +196,28 @@ class ClusterNames:
                 yield ".".join(labels[:split]), network_ids
 
     def concerns(self, labels: Sequence[str]) -> bool:
-        """Whether the answer depends on who asks. Other names are the same for everybody, and not the
-        cluster's."""
+        """Returns whether the answer for this name depends on the client, because it is a reverse lookup or the
+        cluster has the name on some network. Other names are the same for every client.
+        """
         meanings = (meaning for name, _ in self._readings(labels) for meaning in self._ranked(name).values())
         return _is_reverse(labels) or any(meaning.addrs for meaning in meanings)
 
     def answer(
         self, labels: Sequence[str], qtype: int, networks: frozenset[str], own_addrs: Collection[str] = ()
     ) -> Answer | None:
-        """Returns the answer for a client on these networks; None when other name servers are to be asked.
-        ``own_addrs`` are the client's addresses: it finds itself before the state says that it has started."""
+        """Returns the cluster's answer to a query from a client on these networks, or None if other name servers
+        are to be asked.
+
+        ``own_addrs`` are the client's addresses. With them, a container finds itself before the state says that it
+        has started.
+        """
         if _is_reverse(labels):
             return self._reverse(labels, qtype, networks, own_addrs)
         # A hostname or an alias may be a public domain, whose other records are outside the cluster.
         if qtype not in (A, AAAA, MX, ANY) and not may_be_ours(labels):
             return None
         stack = self._stack_at(own_addrs, networks)
-        # The rank counts before the reading, as an alias may be spelled like NAME.NETWORK.
+        # The rank takes precedence over how the name is split, as an alias may be spelled like NAME.NETWORK.
         candidates = [
             (rank, meaning, networks if only is None else networks & only)
             for name, only in self._readings(labels)
@@ -214,11 +239,16 @@ class ClusterNames:
         return next((endpoint.isolated_stack or "" for endpoint in endpoints), "")
 
     def _addresses(self, meaning: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
-        """Returns the addresses on the first of these networks that has the name, so that no task is listed
-        twice."""
+        """Returns an answer with the name's addresses on the first of these networks that has any, so that no task
+        is listed twice. A network with only virtual IPs that lack a ready task comes last.
+
+        Without such addresses, a client that has the name itself gets its own address. Otherwise the answer is
+        empty if the name exists on one of the networks, and None if it does not.
+        """
         order = sorted(networks, key=lambda network_id: self._ranks.get(network_id, 0))
         seen = [meaning.addrs[network_id] for network_id in order if network_id in meaning.addrs]
-        # An update that takes a service to another network gives it its virtual IP there before any task is.
+        # An update that moves a service to another network gives it a virtual IP there before it has any task
+        # there.
         serving = [addrs for addrs in seen if not meaning.idle.issuperset(addrs)]
         if found := next(filter(None, serving or seen), None):
             return Answer(addrs=tuple(found), virtual=not meaning.virtual.isdisjoint(found))
@@ -240,7 +270,9 @@ class ClusterNames:
         return Answer(rcode=NXDOMAIN) if any(addr in subnet for subnet in self._subnets) else None
 
     def _name_at(self, addr: str, networks: frozenset[str], own_addrs: Collection[str]) -> str:
-        """Returns the name of who has this address on one of these networks."""
+        """Returns the DNS name of the service or container that has ``addr`` on one of these networks, or an empty
+        string if there is none.
+        """
         for service in self._services[_reverse_name(addr)]:
             if any(place.vip == addr and place.network_id in networks for place in service.networks):
                 return service.name.lower()
@@ -269,14 +301,18 @@ def _endpoint_names(endpoint: EndpointEntry) -> Iterator[str]:
 
 
 def _task_names(endpoint: EndpointEntry) -> Iterator[str]:
-    """Yields the names that a task has by its service's name."""
+    """Yields the DNS names that a task derives from its service's name: the service's name, ``tasks.SERVICE``, its
+    container's name and the task's name.
+    """
     if service := endpoint.service_name.lower():
         yield from (service, f"tasks.{service}", _container_name(endpoint))
         yield endpoint_name(endpoint).lower()
 
 
 def _container_name(endpoint: EndpointEntry) -> str:
-    """Returns the engine's name for the container; that of a user's own one may not be known yet."""
+    """Returns the Docker name of the endpoint's container in lower case. For a standalone container it is empty
+    while the name is not known yet.
+    """
     if not endpoint.service_name:
         return endpoint.names[0].lower() if endpoint.names else ""
     slot = endpoint.place or endpoint.slot or endpoint.node_id
@@ -300,17 +336,19 @@ def _service_names(service: ServiceEntry) -> Iterator[str]:
 
 
 def _reverse_name(addr: str) -> str:
-    """Returns the name by which an address is looked up."""
+    """Returns the ``in-addr.arpa`` name for the reverse lookup of an IPv4 address."""
     return ".".join([*reversed(addr.split(".")), *_REVERSE])
 
 
 def may_be_ours(labels: Sequence[str]) -> bool:
-    """Whether a name has a form that only the cluster's names have."""
+    """Returns whether a DNS name looks like a name of the cluster and not a public one: a single label,
+    ``tasks.NAME``, or ``NAME.NUMBER``.
+    """
     return len(labels) == 1 or (len(labels) == 2 and (labels[0] == "tasks" or labels[1].isdecimal()))
 
 
 def rotated(addrs: Sequence[str], turn: int) -> list[str]:
-    """Returns the same addresses, beginning with another one at each ``turn``."""
+    """Returns the addresses rotated by ``turn`` positions, for round-robin answers."""
     at = turn % len(addrs) if addrs else 0
     return [*addrs[at:], *addrs[:at]]
 

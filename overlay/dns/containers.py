@@ -1,7 +1,9 @@
-"""Makes the resolver listen in the network namespace of each container, so that it answers before the engine's.
+"""Makes the resolver listen in the network namespace of each container, so that it answers before the engine's
+embedded resolver.
 
 A namespace is entered as soon as the engine gives it a container's address, which is before the container's first
-process runs. If that report is missed, it is entered when the agent knows the process.
+process runs. If that notification is missed, the namespace is entered when the agent knows the container's
+process.
 """
 
 import asyncio
@@ -39,15 +41,18 @@ log = get_logger("dns")
 #: How long sockets stay in a namespace in which no container is known to run: one may be starting, or the agent
 #: may not have seen it since the daemon's start.
 UNCONFIRMED_S = 10.0
-#: Longer than the engine waits for a name server.
+#: How long to wait for the engine's resolver. It is longer than the engine waits for a name server.
 _ENGINE_TIMEOUT_S = 5.0
-#: Queries that wait for the engine's resolver, which accepts 1,024 of a container. Slow queries for names outside
-#: the swarm have lower limits on the host's sockets, so they cannot use these up.
+#: The limits on queries that wait for the engine's resolver, in all and for each container. The engine accepts
+#: 1,024 of a container. Slow queries for names outside the swarm have lower limits on the host's sockets, so they
+#: cannot use these up.
 _MAX_OPEN, _MAX_OPEN_EACH = 4096, 1024
 
 
 class _Container(msgspec.Struct):
-    """``inode`` identifies the network namespace of the process ``pid``; it is 0 while there is none."""
+    """A container that is registered with the resolver. ``inode`` identifies the network namespace of its process
+    ``pid``, and is 0 while that is not known.
+    """
 
     addrs: frozenset[str]
     pid: int
@@ -62,9 +67,13 @@ class _Container(msgspec.Struct):
 
 
 class _Listener(msgspec.Struct):
-    """The sockets in one namespace. ``client_id`` is empty for those of an earlier daemon. Unless a container is
-    known to run in the namespace, they are closed at ``expires_s``. Clients that sent queries to the engine before
-    the sockets were opened are redirected at ``engine_done_s``, when it has no response left to send."""
+    """The resolver's sockets in one container's network namespace, and the handler that answers on them.
+
+    ``client_id`` is empty for sockets taken over from an earlier daemon, until their container is known. Unless a
+    container is known to run in the namespace, the sockets are closed at ``expires_s``. Clients that sent queries
+    to the engine before the sockets were opened are redirected at ``engine_done_s``, when the engine has no
+    response left to send.
+    """
 
     redirect: DnsRedirect
     client_id: str
@@ -74,7 +83,12 @@ class _Listener(msgspec.Struct):
 
 
 class ContainerListeners:
-    """``holder_path`` is where the sockets are held while the daemon is replaced; without it they end with it."""
+    """Opens DNS sockets in the network namespace of each registered container, and answers the container's queries
+    on them.
+
+    ``holder_path`` is the Unix socket of the process that holds these sockets while the daemon restarts. If it is
+    None, the sockets end with the daemon.
+    """
 
     def __init__(
         self,
@@ -102,7 +116,9 @@ class ContainerListeners:
         self._is_resync_due = False
 
     async def start(self) -> None:
-        """Takes over the sockets of an earlier daemon, and starts following the containers."""
+        """Takes over the containers' DNS sockets from an earlier daemon, and starts opening sockets in new
+        containers.
+        """
         allow_many_open_files()
         self._thread.start()
         self._query_thread.start()
@@ -116,7 +132,9 @@ class ContainerListeners:
         self._passes.start()
 
     async def stop(self, *, for_good: bool = False) -> None:
-        """Stops answering. Queries wait for the next daemon; with ``for_good`` they go to the engine at once."""
+        """Stops answering DNS queries in containers. Their queries wait in the holder process for the next daemon
+        or, with ``for_good``, go to the engine's resolver at once.
+        """
         if self._watcher is None:
             return
         self._watcher.stop()
@@ -134,7 +152,9 @@ class ContainerListeners:
         self._query_thread.stop()
 
     def set_client(self, client_id: str, addrs: Iterable[str], pid: int) -> None:
-        """Registers a container. ``pid`` is one of its processes, 0 while it does not run."""
+        """Registers a container, so that the resolver listens in its network namespace. ``pid`` is one of its
+        processes, or 0 while it does not run.
+        """
         container = _Container(frozenset(addrs), pid)
         container.find_namespace()
         if self._containers.get(client_id) != container:
@@ -144,7 +164,9 @@ class ContainerListeners:
             self._passes.wake()
 
     def forget_client(self, client_id: str) -> None:
-        """Removes a container. If it still runs, its queries go to the engine again."""
+        """Unregisters a container, so that the resolver's sockets in it are closed. If it still runs, its queries
+        go to the engine's resolver again.
+        """
         if container := self._containers.pop(client_id, None):
             for addr in container.addrs:
                 if self._client_ids.get(addr) == client_id:
@@ -152,7 +174,9 @@ class ContainerListeners:
             self._passes.wake()
 
     def resync(self) -> None:
-        """Repairs what is missing, tries again what has failed, and closes what has expired."""
+        """Requests a pass that restores lost DNS redirects in containers, retries the sockets that could not be
+        opened, and closes expired sockets.
+        """
         self._is_resync_due = True
         self._passes.wake()
 
@@ -178,6 +202,9 @@ class ContainerListeners:
         self._complaints = complaints
 
     async def _compare(self) -> None:
+        """Looks again for the namespaces that were not found, and closes the listeners whose redirecting table is
+        gone, so that the pass opens them again.
+        """
         for container in self._containers.values():
             if not container.inode:
                 container.find_namespace()
@@ -198,7 +225,10 @@ class ContainerListeners:
                     listener.engine_done_s = math.inf
 
     async def _assign(self) -> None:
-        """Answers on each namespace's sockets as its container is to be answered, or closes them."""
+        """Matches the listeners to the containers that run in their namespaces. Closes the listeners that have
+        expired or whose container was unregistered, and starts answering on each listener whose container is
+        known.
+        """
         running = {container.inode: client_id for client_id, container in self._containers.items()}
         now_s, unused = self._clock.monotonic(), []
         for inode, listener in list(self._listeners.items()):
@@ -237,7 +267,9 @@ class ContainerListeners:
             del self._listeners[inode]
 
     async def _store(self) -> str:
-        """Gives the holder the current sockets. Returns why that failed; empty if it did not."""
+        """Gives the containers' current DNS sockets to the holder process, which keeps them while the daemon
+        restarts. Returns an error message, or an empty string if nothing failed.
+        """
         if self._holder is not None:
             redirects = {inode: listener.redirect for inode, listener in list(self._listeners.items())}
             try:
@@ -256,7 +288,9 @@ class ContainerListeners:
                 loop.call_soon_threadsafe(self._passes.wake)
 
     def _open_running(self, client_id: str, container: _Container) -> None:
-        """Opens the sockets in a container that may have sent queries already."""
+        """Opens the DNS sockets in a container that already runs, and deletes the conntrack entries that would
+        keep its earlier clients from being redirected.
+        """
         self._open(client_id, container.path, container.inode, container.addrs)
         if listener := self._listeners.get(container.inode):
             listener.engine_done_s = self._clock.monotonic() + _ENGINE_TIMEOUT_S
@@ -269,6 +303,6 @@ class ContainerListeners:
                 self._listeners[inode] = _Listener(redirect, client_id, self._clock.monotonic() + UNCONFIRMED_S)
 
     def _stop_opening(self) -> None:
-        """Waits for a namespace that the watcher's thread is entering."""
+        """Blocks until another thread that is just opening sockets in a container's namespace has finished."""
         with self._opening:
             pass

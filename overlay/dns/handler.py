@@ -19,7 +19,8 @@ from pyswarm.overlay.types.network import RESOLVER_NAME
 log = get_logger("dns")
 
 MAX_OPEN = 512
-#: For each client, so that one container that asks without end leaves room for the others.
+#: The limit on unanswered queries for each client, so that one container that asks without end leaves room for the
+#: others.
 MAX_OPEN_EACH = 64
 MAX_CONNECTIONS = 128
 MAX_CONNECTIONS_EACH = 16
@@ -28,7 +29,9 @@ _OWN_LABELS = tuple(RESOLVER_NAME.split("."))
 
 
 class OpenQueries:
-    """Counts each client's unanswered queries and its TCP connections. Several handlers may share the limits."""
+    """The counts and limits of each client's unanswered DNS queries and TCP connections. Several handlers may
+    share one instance.
+    """
 
     def __init__(self, limit: int = MAX_OPEN, limit_each: int = MAX_OPEN_EACH) -> None:
         self.limit, self.limit_each = limit, limit_each
@@ -37,9 +40,9 @@ class OpenQueries:
 
 
 class QueryHandler:
-    """Answers between ``start`` and ``stop``.
+    """Answers DNS queries on one UDP and one TCP socket, between `start` and `stop`.
 
-    On the host's sockets a client is known by its address. In a container's namespace all queries are those of
+    On the host's sockets, a client is identified by its address. In a container's namespace, all queries belong to
     ``client_id``, and ``engine`` asks the engine's resolver there.
     """
 
@@ -83,7 +86,9 @@ class QueryHandler:
     # --- UDP ---
 
     def datagram(self, transport: asyncio.DatagramTransport, packet: bytes, peer: tuple[str, int]) -> None:
-        """Answers at once if possible, and otherwise in a task of its own."""
+        """Handles one DNS query received over UDP. It is answered at once if possible, and otherwise in an asyncio
+        task. If too many queries are open, it gets SERVFAIL.
+        """
         query = self._read(packet, tcp=False)
         if isinstance(query, DnsRefusal):
             self._send(transport, query.packet, peer)
@@ -97,7 +102,8 @@ class QueryHandler:
         else:
             self._open[source] += 1
             task = self._tasks.spawn(self._answer_later(transport, query, source, peer), "query")
-            # Also if the task is cancelled before its first step, as the counts outlive this handler.
+            # A callback also runs if the task is cancelled before its first step. That matters, as the counts
+            # outlive this handler.
             task.add_done_callback(lambda _task: _less(self._open, source))
 
     async def _answer_later(
@@ -122,7 +128,9 @@ class QueryHandler:
             task.add_done_callback(lambda _task: self._connections.release(writer))
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
-        """Answers one question after the other on a connection."""
+        """Answers the DNS queries on one TCP connection in turn, until the client closes it or is idle for too
+        long.
+        """
         try:
             while True:
                 async with asyncio.timeout(IDLE_S):
@@ -154,8 +162,11 @@ class QueryHandler:
     # --- both ---
 
     def _answer_now(self, query: DnsQuery, source: str) -> bytes | None:
-        """Answers what the resolver can answer without waiting. The host's sockets also answer the resolver's own
-        name, so a container's query for it tests the whole path of names outside the cluster."""
+        """Returns the response to a query if it is available without waiting, and None otherwise.
+
+        The host's sockets also answer the resolver's own name, so a container's query for that name tests the
+        whole path of names outside the cluster.
+        """
         if query.labels == _OWN_LABELS and not self.client_id:
             return messages.write(query, Answer(), [self._addr] if query.qtype == A else [])
         return self._resolver.answer_now(query, source)
@@ -168,6 +179,9 @@ class QueryHandler:
         return query
 
     def _room(self, source: str) -> bool:
+        """Returns whether ``source`` may have one more unanswered query. If not, counts a refusal in the
+        metrics.
+        """
         if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_each:
             return True
         self._metrics.refused.inc()

@@ -1,4 +1,6 @@
-"""The daemon's connection to ``redirect_holder.py``. Blocking, for one thread."""
+"""Connects the daemon to ``redirect_holder.py``, the process that holds containers' DNS sockets while the daemon
+restarts. Blocking, for one thread.
+"""
 
 import socket
 from collections.abc import Mapping
@@ -14,8 +16,9 @@ _TIMEOUT_S = 5.0
 
 
 class HeldRedirects:
-    """Keeps a copy of each container's sockets in the holder that listens at ``path``. The key is the inode of the
-    container's network namespace."""
+    """A client of the holder process that listens at ``path`` and keeps a copy of each container's DNS sockets
+    across restarts of the daemon. The sockets are keyed by the inode of the container's network namespace.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -23,13 +26,17 @@ class HeldRedirects:
         self._held: dict[int, DnsRedirect] = {}
 
     def take_over(self) -> dict[int, DnsRedirect]:
-        """Returns what an earlier daemon left with the holder; nothing if there is no holder."""
+        """Connects to the holder process, and returns the containers' DNS sockets that an earlier daemon left
+        there. The result is empty if no holder runs.
+        """
         with suppress(OSError):
             self._connect()
         return dict(self._held)
 
     def store(self, redirects: Mapping[int, DnsRedirect]) -> None:
-        """Makes the holder have exactly these, and starts one if necessary. Raises OSError."""
+        """Makes the holder process keep exactly these containers' DNS sockets, starting the process if necessary.
+        Raises OSError.
+        """
         try:
             if self._connection is not None and self._has_ended(self._connection):
                 self.close()
@@ -47,7 +54,7 @@ class HeldRedirects:
             raise
 
     def close(self) -> None:
-        """Disconnects. The holder keeps what it has for the next daemon."""
+        """Disconnects from the holder process, which keeps its sockets for the next daemon."""
         if self._connection is not None:
             self._connection.close()
         self._connection, self._held = None, {}

@@ -1,20 +1,23 @@
-"""Holds the resolver's sockets while the daemon is replaced: ``python holder.py UDP TCP LISTENER``, three
-descriptors.
+"""A small process that holds the resolver's sockets while the daemon restarts: ``python holder.py UDP TCP
+LISTENER``, with three descriptors as arguments.
 
 Whoever connects to the listener receives the two sockets. The process ends when nobody has been connected for ten
-seconds. It imports little, so that it costs little: one runs on every host.
+seconds. It imports little to stay small, as it runs on every host.
 """
 
 import contextlib
 import socket
 import sys
 
-#: Longer than a restart of the daemon takes. Another program, such as an earlier release, can listen after it.
+#: How long the process waits for a daemon: longer than a restart takes. Afterwards another program, such as an
+#: earlier release, can listen on the resolver's address.
 WAIT_S = 10.0
 
 
 def main(udp: int, tcp: int, holder_socket: int) -> None:
-    """Serves one daemon after the other."""
+    """Sends the resolver's UDP and TCP sockets to each daemon that connects to ``holder_socket``, and waits for
+    that daemon to end. Returns when no daemon connects within `WAIT_S`.
+    """
     listener = socket.socket(fileno=holder_socket)
     listener.settimeout(WAIT_S)
     while True:

@@ -17,10 +17,10 @@ from pyswarm.overlay.dns.answers import Answer
 
 HEADER_BYTES = 12
 PLAIN_UDP_BYTES = 512
-#: Fits into one packet on every network, so that no answer is lost to fragments.
+#: The largest UDP response. It fits into one packet on every network, so that no answer is lost to fragments.
 MAX_UDP_BYTES = 1232
 MAX_TCP_BYTES = 65535
-#: Addresses change with every task, and asking again costs a tenth of a millisecond.
+#: Answers are not to be cached: addresses change with every task, and asking again costs a tenth of a millisecond.
 TTL_S = 0
 NOERROR, FORMERR, SERVFAIL, NOTIMP, REFUSED = 0, 1, 2, 4, 5
 _OPT, _IN, _ANY_CLASS = 41, 1, 255
@@ -44,7 +44,9 @@ _MALFORMED = (
 
 
 class DnsQuery(msgspec.Struct, frozen=True):
-    """A query for one name. ``labels`` are in lower case; ``raw`` is the question section in its usual form."""
+    """A parsed DNS query for one name. ``labels`` are in lower case, ``raw`` is the encoded question section, and
+    ``limit_bytes`` is the largest response that may be sent.
+    """
 
     packet: bytes
     labels: tuple[str, ...]
@@ -60,20 +62,26 @@ class DnsQuery(msgspec.Struct, frozen=True):
 
 
 class DnsRefusal(msgspec.Struct, frozen=True):
-    """A packet that cannot be answered as a question; ``packet`` is the reply, if there is to be one."""
+    """The result of parsing a packet that is not an acceptable DNS query. ``packet`` is the error response to
+    send, or None if nothing is to be sent.
+    """
 
     packet: bytes | None
 
 
 def read(packet: bytes, *, tcp: bool) -> DnsQuery | DnsRefusal:
-    """Parses a packet, whatever it contains."""
+    """Parses a received packet as a DNS query. Returns a `DnsRefusal` instead of raising if the packet is
+    malformed or not supported.
+    """
     if len(packet) < HEADER_BYTES or packet[2] & 0x80:
         return DnsRefusal(None)  # answering an answer could go on for ever
     return _read_plain(packet, tcp) or _read_any(packet, tcp)
 
 
 def _read_plain(packet: bytes, tcp: bool) -> DnsQuery | None:
-    """Parses a question in its usual form, with or without an EDNS record; returns None for any other packet."""
+    """Parses an ordinary DNS query for one name, with or without an EDNS record, on a fast path without dnslib.
+    Returns None for any other packet.
+    """
     _, flags, *counts = _HEADER.unpack_from(packet)
     if flags & _OPCODE or counts not in _PLAIN_COUNTS:
         return None
@@ -130,13 +138,17 @@ def _read_any(packet: bytes, tcp: bool) -> DnsQuery | DnsRefusal:
 
 
 def _refuse(packet: bytes, rcode: int) -> DnsRefusal:
-    """Replies with a header only, as the rest of the packet cannot be relied on."""
+    """Returns a refusal whose response has the error ``rcode`` and consists of a header only, as the rest of the
+    query cannot be relied on.
+    """
     flags = 0x8000 | (packet[2] & 0x79) << 8 | 0x80 | rcode
     return DnsRefusal(packet[:2] + struct.pack("!5H", flags, 0, 0, 0, 0))
 
 
 def write(question: DnsQuery, answer: Answer, addrs: Sequence[str]) -> bytes:
-    """Returns the answer with as many of ``addrs`` as fit; it is marked as truncated if that is not all."""
+    """Encodes the DNS response to ``question``: a PTR record if ``answer`` has a name, and otherwise as many of
+    ``addrs`` as fit. The response is marked as truncated if not all fit.
+    """
     if answer.name:
         return _write_name(question, answer.name)
     return _write_addrs(question, answer.rcode, addrs)
@@ -157,7 +169,7 @@ def _write_addrs(question: DnsQuery, rcode: int, addrs: Sequence[str]) -> bytes:
     more = _OWN_OPT if question.edns else b""
     room = (question.limit_bytes - HEADER_BYTES - len(question.raw) - len(more)) // (len(_ADDRESS) + 4)
     fitting = addrs[: max(room, 0)]
-    # Answer; truncated; recursion desired, as asked; recursion available.
+    # The flags are: response, truncated, recursion desired (copied from the query), recursion available.
     flags = 0x8000 | (0x0200 if len(fitting) < len(addrs) else 0) | (question.packet[2] & 1) << 8 | 0x80 | rcode
     counts = struct.pack("!5H", flags, 1, len(fitting), 0, bool(more))
     # Not inet_pton: PySyncObj replaces it with one that works on Windows only.
@@ -166,7 +178,7 @@ def _write_addrs(question: DnsQuery, rcode: int, addrs: Sequence[str]) -> bytes:
 
 
 def failure(question: DnsQuery, rcode: int = SERVFAIL) -> bytes:
-    """Returns a reply without an answer."""
+    """Returns a DNS response to ``question`` that has the error ``rcode`` and no records."""
     return _write_addrs(question, rcode, ())
 
 
@@ -194,7 +206,9 @@ def rcode_name(packet: bytes) -> str:
 
 
 def answers(packet: bytes, query_id: bytes, question: DnsQuery) -> bool:
-    """Whether a packet from outside answers this question; anybody may send us one."""
+    """Returns whether a received packet is the DNS response to ``question`` with the ID ``query_id``. This has to
+    be checked, as anybody may send a packet to the socket.
+    """
     if len(packet) < HEADER_BYTES or packet[:2] != query_id or not packet[2] & 0x80:
         return False
     if packet[4:6] == b"\0\0":

@@ -4,7 +4,9 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
 class DnsMetrics:
-    """Registers the metrics with ``collectors``, or nowhere visible if that is None."""
+    """The Prometheus metrics of the DNS resolver. They are registered with ``collectors``, and not exported if
+    that is None.
+    """
 
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         collectors = CollectorRegistry() if collectors is None else collectors

@@ -19,9 +19,10 @@ from pyswarm.overlay.types.network import RESOLVER_NAME
 
 _TIMEOUT_S = 1.0
 _TRIES = 3
-#: One container alone may be stopping, or have a firewall of its own.
+#: How many containers with the same networks are tried. A single one may be stopping, or have a firewall of its
+#: own.
 _CONTAINERS_PER_GROUP = 2
-#: Each container that is tried needs a socket.
+#: How many groups of containers are tried at most, as each container that is tried needs a socket.
 _MAX_GROUPS = 50
 
 
@@ -71,11 +72,13 @@ async def _failure(container: RunningContainer) -> str:
 
 
 async def _resolve(sock: socket.socket, server: tuple[str, int]) -> None:
-    """Raises OSError unless ``server`` returns an address for the resolver's name."""
+    """Queries ``server`` for the resolver's own name over ``sock``, with retries. Raises OSError unless the
+    response has a record.
+    """
     loop = asyncio.get_running_loop()
     sock.setblocking(False)
     sock.connect(server)
-    # The same query each time, as the response to the first may come late.
+    # Every attempt sends the same query, as the response to the first may come late.
     query = DNSRecord.question(RESOLVER_NAME)
     for _ in range(_TRIES):
         sock.send(query.pack())

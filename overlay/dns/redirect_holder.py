@@ -1,8 +1,10 @@
-"""Holds the sockets in containers while the daemon is replaced: ``python redirect_holder.py LISTENER``.
+"""A small process that holds the resolver's sockets in containers while the daemon restarts: ``python
+redirect_holder.py LISTENER``.
 
-Each message is a key of eight bytes. With descriptors it stores them under that key, and without any it closes
-them. A daemon that connects first receives all that is held, then the key 0. If no daemon connects in time, the
-process hands the containers back to the engine's resolver and ends. It imports little, as one runs on every host.
+Each message from the daemon is a key of eight bytes. Descriptors that come with it are stored under that key, and
+a key without descriptors closes the stored ones. A daemon that connects first receives everything that is held,
+and then the key 0. If no daemon connects in time, the process hands the containers back to the engine's resolver
+and ends. It imports little to stay small, as it runs on every host.
 """
 
 import contextlib
@@ -15,15 +17,18 @@ import time
 KEY_BYTES = 8
 END = bytes(KEY_BYTES)
 SOCKETS_PER_KEY = 3
-#: Longer than a restart of the daemon usually takes, and shorter than the five seconds that clients wait.
+#: How long the process waits for a daemon: longer than a restart usually takes, and shorter than the five seconds
+#: that DNS clients wait.
 WAIT_S = 4.0
 _ENGINE_RESOLVER = ("127.0.0.11", 53)
-#: The engine may wait that long for its own name servers.
+#: How long waiting queries are relayed to the engine, which may wait that long for its own name servers.
 _RELAY_S = 5.0
 
 
 def main(listener: socket.socket) -> None:
-    """Serves one daemon after the other."""
+    """Holds containers' DNS sockets for each daemon that connects to ``listener``. When no daemon connects within
+    `WAIT_S`, hands the containers' queries back to the engine's resolver.
+    """
     held: dict[bytes, list[int]] = {}
     listener.settimeout(WAIT_S)
     with listener, contextlib.suppress(TimeoutError):
@@ -50,7 +55,9 @@ def _serve(daemon: socket.socket, held: dict[bytes, list[int]]) -> None:
 
 
 def _close_soon(descriptors: list[int]) -> None:
-    """Closes in a thread: the kernel takes 15 ms to remove a table, but no longer for many at once."""
+    """Closes a container's descriptors in a new thread. Closing removes an nftables table, for which the kernel
+    takes 15 ms, but no longer for many tables at once.
+    """
 
     def close() -> None:
         for descriptor in descriptors:
@@ -60,7 +67,9 @@ def _close_soon(descriptors: list[int]) -> None:
 
 
 def _hand_back(table: int, udp: int, tcp: int) -> None:
-    """Ends a container's redirect, and relays the UDP queries that are waiting to the engine's resolver."""
+    """Ends the redirection of a container's DNS queries, and relays the UDP queries that are already waiting to
+    the engine's resolver.
+    """
     os.close(table)
     os.close(tcp)
     clients: dict[bytes, tuple[str, int]] = {}  # by the query's id

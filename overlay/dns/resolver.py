@@ -1,8 +1,9 @@
-"""Answers queries: the cluster's names according to who asks, and all others by forwarding them.
+"""Answers containers' DNS queries: the cluster's names according to the client's networks, and all other names by
+forwarding.
 
-A query from a container's namespace is forwarded to the engine's resolver there, which knows the engine's own
-networks. The engine forwards the rest to this resolver's address on the host, and from there it goes to the
-host's name servers.
+A query for another name that arrives in a container's namespace is forwarded to the engine's resolver there, which
+knows the engine's own networks. The engine forwards what it does not know to this resolver's address on the host,
+and from there the query goes to the host's name servers.
 """
 
 import asyncio
@@ -19,20 +20,23 @@ from pyswarm.overlay.dns.metrics import DnsMetrics
 from pyswarm.overlay.dns.upstream import Upstream
 from pyswarm.overlay.etcd.model import OverlayState
 
-#: How long a question waits. A container's first may come before the agent has its address from the engine, and
-#: before its virtual IPs work.
+#: How long a query is held at most. A container's first query may come before the agent has its address from the
+#: engine, and before its virtual IPs work.
 HOLD_S = 1.0
-#: The daemon's first state takes longer, as a manager has to start etcd. The engine waits four seconds, and a
-#: query that can be forwarded needs some of them for that.
+#: The factor on `HOLD_S` while the daemon has no state yet, which takes longer as a manager has to start etcd. The
+#: engine waits four seconds, and a query that can be forwarded needs some of them for that.
 _FIRST_STATE_FACTOR = 3
-#: One that can only fail waits all four: its client may have repeated it, and takes the error for both attempts.
+#: The same factor for a query that can only fail without a state. It waits all four seconds, as its client may
+#: have retried, and takes the error for both attempts.
 _NEEDS_STATE_FACTOR = 4
 #: NS, SOA, DS and DNSKEY, which resolvers ask of top-level domains.
 _ZONE_TYPES = (2, 6, 43, 48)
 
 
 class _Client(NamedTuple):
-    """A container: the addresses that it asks from, its networks, and its name servers outside the cluster."""
+    """A container that sends DNS queries: its addresses on its networks, those networks, its own upstream name
+    servers, and its address on the egress bridge.
+    """
 
     addrs: tuple[str, ...]
     networks: frozenset[str]
@@ -41,8 +45,12 @@ class _Client(NamedTuple):
 
 
 class Resolver:
-    """Knows the names, the containers that ask, and the name servers to ask for the rest. A query's ``source`` is
-    the address that it comes from, or a client's id. ``network_names`` returns those of this host's networks."""
+    """Answers the DNS queries of this host's containers from the cluster's state, and forwards other queries to
+    upstream name servers.
+
+    A query's ``source`` is the address that it comes from, or a registered container's ID. ``network_names``
+    returns the names of this host's networks.
+    """
 
     def __init__(
         self,
@@ -61,13 +69,16 @@ class Resolver:
         self._state: OverlayState | None = None
         self._names = ClusterNames()
         self._clients: dict[str, _Client] = {}
-        self._client_ids: dict[str, str] = {}  # by address, and by the name of a reverse lookup of the egress one
+        # The client IDs by address, and by the reverse-lookup name of the egress address.
+        self._client_ids: dict[str, str] = {}
         self._loading: set[str] = set()
         self._changed = asyncio.Event()
         self._turns = itertools.count()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest state; the names follow when somebody asks."""
+        """Sets the cluster state from which queries are answered, and wakes the queries that wait. The index of
+        names is updated by the next query.
+        """
         self._state = state
         self._tell()
 
@@ -79,9 +90,13 @@ class Resolver:
         upstreams: Iterable[str] = (),
         egress_addr: str = "",
     ) -> None:
-        """Registers a container of this host, with its addresses on its networks and on the egress bridge. It gets
-        no virtual IPs until ``tables_loaded`` says that they work. Other names are asked of its ``upstreams``, or
-        of the host's name servers if it has none."""
+        """Registers a container of this host as a DNS client, with its addresses on its networks and on the egress
+        bridge.
+
+        Answers with virtual IPs are held back for a short time, until `tables_loaded` says that they work. Names
+        outside the cluster are forwarded to the container's ``upstreams``, or to the host's name servers if it has
+        none.
+        """
         client = _Client(tuple(addrs), frozenset(network_ids), tuple(upstreams), egress_addr)
         if self._clients.get(client_id) == client:
             return
@@ -94,13 +109,17 @@ class Resolver:
         self._tell()
 
     def tables_loaded(self, client_id: str) -> None:
-        """The container's virtual IPs work from now on."""
+        """Records that a container's table of virtual IPs is loaded, so that answers with virtual IPs are no
+        longer held back for it.
+        """
         if client_id in self._loading:
             self._loading.discard(client_id)
             self._tell()
 
     def forget_client(self, client_id: str) -> None:
-        """Removes a container. An address that another one has by now stays registered for that one."""
+        """Unregisters a container as a DNS client. An address that another container has taken over meanwhile
+        stays registered for that container.
+        """
         self._loading.discard(client_id)
         client = self._clients.pop(client_id, None)
         for key in _keys(client) if client is not None else ():
@@ -108,7 +127,9 @@ class Resolver:
                 del self._client_ids[key]
 
     def answer_now(self, query: DnsQuery, source: str) -> bytes | None:
-        """Returns the answer if the cluster has it and nothing has to be waited for."""
+        """Returns the encoded response if the cluster's state answers the query without waiting. Returns None if
+        the query has to wait or be forwarded, which `answer` does.
+        """
         answer = self._answer(query, source)
         if answer is None or (answer.virtual and self._is_loading(source)):
             return None
@@ -126,8 +147,11 @@ class Resolver:
         return messages.write(query, answer, rotated(answer.addrs, turn))
 
     async def answer(self, query: DnsQuery, source: str, *, tcp: bool, engine: Upstream | None = None) -> bytes:
-        """Returns the answer, after waiting or asking other name servers if necessary. ``engine`` asks the
-        engine's resolver, for a query that has not passed it."""
+        """Returns the encoded response to a query, after waiting for the cluster's state or asking other name
+        servers if necessary.
+
+        ``engine`` asks the engine's resolver. It is given for a query that has not passed that resolver yet.
+        """
         packet, has_state = None, self._state is not None
         if engine is not None and self._answer(query, source) is None:
             packet = await self._ask_engine(engine, query, tcp=tcp)
@@ -147,8 +171,11 @@ class Resolver:
         return packet or await self._forward(query, source, tcp=tcp)
 
     async def _ask_engine(self, engine: Upstream, query: DnsQuery, *, tcp: bool) -> bytes | None:
-        """Returns the engine's response. Returns None if there is none, and in place of what the engine knows of
-        the egress bridge: containers of all networks are on it, but none reaches another there."""
+        """Forwards a query to the engine's resolver and returns the response, or None if there is none.
+
+        Also returns None for a name or reverse lookup that concerns a container's address on the egress bridge.
+        Containers of all networks are on that bridge, but cannot reach each other there.
+        """
         if ".".join(query.labels) in self._client_ids:
             return None
         packet = await engine.ask(query, tcp=tcp)
@@ -157,7 +184,9 @@ class Resolver:
         return None if is_egress else packet
 
     def _may_be_missing(self, query: DnsQuery, packet: bytes) -> bool:
-        """Whether a response may be negative only because the cluster's names are not known yet."""
+        """Returns whether the engine's response ``packet`` is negative for a name that could be the cluster's. It
+        may then be negative only because the cluster's state is not known yet.
+        """
         if may_be_ours(query.labels):
             return not messages.has_records(packet)
         endings = tuple(f".{name.lower()}" for name in self._network_names())
@@ -175,8 +204,9 @@ class Resolver:
         return packet
 
     def _would_leak(self, query: DnsQuery, client: _Client) -> bool:
-        """Whether a container on an encrypted network asks for what looks like a service that does not exist, or
-        not yet. The query would show its name on the wire."""
+        """Returns whether forwarding the query would reveal a service's name in clear text: the client is on an
+        encrypted network, and the name looks like that of a service which does not exist, or not yet.
+        """
         if self._state is None or query.qtype in _ZONE_TYPES:
             return False
         networks = [network for each in client.networks if (network := self._state.networks.get(each))]
@@ -187,7 +217,9 @@ class Resolver:
         return may_be_ours(query.labels) or ".".join(query.labels).endswith(endings)
 
     def _unsure(self, query: DnsQuery, source: str) -> bool:
-        """Whether it is not known yet what this asker may see."""
+        """Returns whether the query should wait, because its answer may depend on something that is not known yet:
+        the cluster's state, which container asks, or whether that container's virtual IPs work.
+        """
         names = self._current()
         if self._scope(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
@@ -199,6 +231,7 @@ class Resolver:
         return self._scope(source) is None and names.concerns(query.labels)
 
     async def _wait(self, sure: Callable[[], bool], *, needs_state: bool) -> None:
+        """Waits until ``sure`` returns true, or until the time for holding a query is over."""
         self._metrics.held.inc()
         first_factor = _NEEDS_STATE_FACTOR if needs_state else _FIRST_STATE_FACTOR
         try:
@@ -221,7 +254,9 @@ class Resolver:
         return self._client_ids.get(source, source) in self._loading
 
     def _scope(self, source: str) -> frozenset[str] | None:
-        """Returns the asker's networks; None when they are not known. The host itself is on none."""
+        """Returns the IDs of the networks of the client ``source``, or None if the client is not known. The host
+        itself is on no network.
+        """
         if (client := self._client(source)) is not None:
             return client.networks
         return frozenset() if source == self._own_addr else None

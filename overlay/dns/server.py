@@ -1,4 +1,6 @@
-"""The resolver's address on the host, to which the engine forwards the queries that it cannot answer."""
+"""Serves DNS on the resolver's address on the host, to which the engine forwards the queries that it cannot
+answer.
+"""
 
 import asyncio
 from pathlib import Path
@@ -10,7 +12,9 @@ from pyswarm.overlay.dns.sockets import ResolverSockets, take_sockets
 
 
 class DnsServer:
-    """Listens between ``start`` and ``stop``."""
+    """The DNS server on the resolver's address on the host. It listens on UDP and TCP between `start` and
+    `stop`.
+    """
 
     def __init__(
         self, resolver: Resolver, metrics: DnsMetrics, addr: str, port: int, holder_socket: Path | None = None

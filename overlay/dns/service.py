@@ -26,10 +26,15 @@ _CONTAINERS_HOLDER = "dns.sock"
 
 
 class NameService:
-    """The resolver of this host. ``put_addr`` adds the address to the host, and is called regularly.
-    ``upstream_dns`` are asked instead of the name servers in ``resolv_conf``, if there are any.
-    ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts;
-    those in containers are held beside it. ``network_names`` returns the names of this host's networks."""
+    """This host's DNS service for containers. It runs the resolver in each container and on the host's address
+    ``addr``.
+
+    - ``put_addr`` adds that address to the host, and is called regularly.
+    - ``upstream_dns``, if not empty, are asked instead of the name servers in ``resolv_conf``.
+    - ``holder_socket`` is the Unix socket of the process that holds the host's sockets while the daemon restarts.
+      The holder of the sockets in containers listens in the same directory.
+    - ``network_names`` returns the names of this host's networks.
+    """
 
     def __init__(
         self,
@@ -59,13 +64,17 @@ class NameService:
         self._complaint = ""
 
     async def start(self) -> None:
-        """Starts listening, or keeps trying to."""
+        """Starts answering DNS queries in containers and on the host. If the host's address or port is not
+        available, keeps retrying in the background.
+        """
         await self._containers.start()
         await self._try()
         self._tasks.spawn(self._keep(), "keep")
 
     async def stop(self, *, for_good: bool = False) -> None:
-        """Stops listening. ``for_good``: no other daemon is going to answer."""
+        """Stops answering DNS queries. ``for_good`` means that no other daemon will take over, so containers'
+        queries go back to the engine's resolver at once.
+        """
         await self._tasks.stop()
         await self._containers.stop(for_good=for_good)
         if self._listening:
@@ -73,7 +82,7 @@ class NameService:
             await self._server.stop()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest desired state."""
+        """Sets the cluster state from which DNS queries are answered."""
         self._resolver.update(state)
 
     def set_client(
@@ -86,16 +95,22 @@ class NameService:
         pid: int = 0,
         upstreams: Iterable[str] = (),
     ) -> None:
-        """See `Resolver.set_client` and `ContainerListeners.set_client`."""
+        """Registers a container as a DNS client, and has the resolver listen in its network namespace. For the
+        parameters, see `Resolver.set_client` and `ContainerListeners.set_client`.
+        """
         self._resolver.set_client(client_id, addrs, network_ids, upstreams, egress_addr)
         self._containers.set_client(client_id, addrs, pid)
 
     def tables_loaded(self, client_id: str) -> None:
-        """See `Resolver.tables_loaded`."""
+        """Records that a container's table of virtual IPs is loaded, so that DNS answers with virtual IPs are no
+        longer held back for it.
+        """
         self._resolver.tables_loaded(client_id)
 
     def forget_client(self, client_id: str) -> None:
-        """See `Resolver.forget_client`."""
+        """Unregisters a container as a DNS client, and has the resolver's sockets in its network namespace
+        closed.
+        """
         self._resolver.forget_client(client_id)
         self._containers.forget_client(client_id)
 

@@ -1,7 +1,8 @@
-"""The resolver's sockets. They outlive the daemon for some seconds, in a small process that holds them.
+"""Opens the resolver's sockets on the host, or takes them over from a small process that holds them for some
+seconds after the daemon ends.
 
-Queries that arrive while the daemon is replaced wait in these sockets, and the next daemon answers them. Without
-a socket the kernel refuses them, and clients take the name for unknown.
+Queries that arrive while the daemon restarts wait in these sockets, and the next daemon answers them. Without a
+socket the kernel would refuse the queries, and clients would take the name for unknown.
 """
 
 import contextlib
@@ -16,17 +17,21 @@ _BACKLOG = 128
 
 
 class ResolverSockets(NamedTuple):
-    """Both listen on the same address and port."""
+    """The resolver's UDP and TCP sockets, which listen on the same address and port."""
 
     udp: socket.socket
     tcp: socket.socket
-    #: The connection to the process that holds the others. It holds them for this daemon while this is open.
+    #: The connection to the holder process, which keeps both sockets for this daemon while the connection is open.
     lease: socket.socket | None = None
 
 
 def take_sockets(addr: str, port: int, holder_socket: Path | None) -> ResolverSockets:
-    """Returns the sockets from the holder at ``holder_socket``, or new ones, which it holds from now on. With
-    None nobody holds them. Port 0 takes any free one. Raises OSError if the address is unavailable. Blocks."""
+    """Returns the resolver's listening sockets. They are taken from the holder process at ``holder_socket`` or, if
+    none runs, are opened and given to a new holder.
+
+    If ``holder_socket`` is None, no holder is used. Port 0 takes any free port. Raises OSError if the address is
+    unavailable. Blocks.
+    """
     if holder_socket is None:
         return _bind(addr, port)
     held = _from_holder(holder_socket)

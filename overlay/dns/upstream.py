@@ -22,7 +22,9 @@ _TRY_NEXT = (messages.SERVFAIL, messages.NOTIMP, messages.REFUSED)
 
 
 class ResolvConf:
-    """The name servers in a ``resolv.conf``, without ``own_addr``. The file is read again when it changes."""
+    """A callable that returns the name servers in a ``resolv.conf``, except ``own_addr``. The file is read again
+    when it changes.
+    """
 
     def __init__(self, path: str, own_addr: str) -> None:
         self._path = path
@@ -61,8 +63,9 @@ async def _host_socket(family: socket.AddressFamily, kind: socket.SocketKind) ->
 
 
 class Upstream:
-    """Asks one server after the other, each for at most ``try_s``. ``new_socket`` decides from which network
-    namespace."""
+    """Forwards DNS queries to upstream name servers, trying one after the other for at most ``try_s`` each.
+    ``new_socket`` creates the sockets, and so decides from which network namespace the queries are sent.
+    """
 
     def __init__(
         self,
@@ -78,8 +81,10 @@ class Upstream:
         self.port = port
 
     async def ask(self, query: DnsQuery, *, tcp: bool, servers: Sequence[str] = ()) -> bytes | None:
-        """Returns the first usable answer, otherwise the last failure; None when no server answers. ``servers``
-        are asked instead of the host's."""
+        """Forwards a query to the name servers in turn, and returns the first usable response, or else the last
+        error response. Returns None if no server responds. ``servers``, if given, are asked instead of the default
+        servers.
+        """
         last = None
         for server in [(addr, self.port) for addr in servers[:MAX_SERVERS]] or self._servers():
             query_id = secrets.token_bytes(2)
@@ -112,7 +117,7 @@ class Upstream:
 
 
 async def _receive_tcp(sock: socket.socket) -> bytes:
-    """Returns the next message of a connection, which has its length in the first two bytes."""
+    """Reads one DNS message from a TCP connection, and returns it without its two-byte length prefix."""
     data = b""
     while len(data) < 2 or len(data) < 2 + int.from_bytes(data[:2], "big"):
         more = await asyncio.get_running_loop().sock_recv(sock, messages.MAX_TCP_BYTES)

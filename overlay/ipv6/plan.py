@@ -17,7 +17,7 @@ from pyswarm.overlay.etcd.model import OverlayState
 
 
 class RelayPort(NamedTuple):
-    """A published port."""
+    """A published port of the routing mesh, as the key of the IPv6 relay that serves it."""
 
     protocol: str
     number: int

@@ -57,7 +57,9 @@ def host_has_ipv6() -> bool:
 
 
 class RelayProcesses:
-    """The relays of the daemon with this run directory. ``on_crash`` is called when one ends by itself."""
+    """Starts, watches and stops the ``docker-proxy`` processes that relay published ports from IPv6, for the
+    daemon with this run directory. ``on_crash`` is called when a relay ends by itself.
+    """
 
     def __init__(self, run_dir: Path, on_crash: Callable[[RelayPort], None] = lambda _port: None) -> None:
         self._directory = run_dir / _DIRECTORY
@@ -177,7 +179,9 @@ def _command(port: RelayPort) -> list[str]:
 
 
 def _require_free(port: RelayPort) -> None:
-    """Raises OverlayError if the port is in use. Spares a process at each retry during a conflict."""
+    """Raises OverlayError if the port is in use on IPv6. Checking first avoids starting a process at each retry
+    during a conflict.
+    """
     with socket.socket(socket.AF_INET6, _SOCKET_KINDS[port.protocol]) as trial:
         trial.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if port.protocol == "tcp":
@@ -191,7 +195,9 @@ def _require_free(port: RelayPort) -> None:
 
 
 async def _read_report(child: subprocess.Popen[bytes]) -> bytes:
-    """Returns what a starting relay reports; nothing if it ends without a report, or hangs."""
+    """Returns the status that a starting relay writes to its pipe to say whether it listens. Returns empty bytes
+    if the relay ends without a status, or hangs.
+    """
     reader = asyncio.StreamReader()
     pipe, _ = await asyncio.get_running_loop().connect_read_pipe(
         lambda: asyncio.StreamReaderProtocol(reader), child.stdout
@@ -206,7 +212,9 @@ async def _read_report(child: subprocess.Popen[bytes]) -> bytes:
 
 
 def _open_owner(path: Path) -> int | None:
-    """Returns a descriptor of the relay that has this file; None if the relay has ended."""
+    """Returns a pidfd of the relay process that the pid file at ``path`` names, or None if that relay has
+    ended.
+    """
     with path.open("rb") as pid_file:
         try:
             pidfd = os.pidfd_open(int(pid_file.read()))

@@ -17,13 +17,16 @@ from pyswarm.overlay.types.mesh import Publication
 
 log = get_logger("overlay")
 
-#: Short, because a port often passes from a container that is just stopping to the mesh.
+#: The delay before a failed relay is started again. It is short, because a port often passes from a container that
+#: is just stopping to the mesh.
 _RETRY_S = 1.0
 _BEYOND_LIMIT = f"a host relays at most {MAX_IPV6_PORTS} ports"
 
 
 class Ipv6Relays:
-    """Runs a pass when the wanted ports or the mesh's ports change, and after `resync`."""
+    """Keeps a relay process running for each published port that should answer over IPv6. A background pass starts
+    and stops relays when the wanted ports or the mesh's ports change, and after `resync`.
+    """
 
     def __init__(
         self, run_dir: Path, clock: Clock, on_failure: Callable[[str, BaseException], None] | None = None
@@ -46,7 +49,7 @@ class Ipv6Relays:
         self._passes.start()
 
     async def stop(self) -> None:
-        """Ends the passes. The relays go on."""
+        """Stops the background loop. The relay processes keep running."""
         await self._passes.stop()
         self._processes.release()
         await self._retries.stop()
@@ -59,21 +62,25 @@ class Ipv6Relays:
             self.faults = ()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest desired state."""
+        """Reads from the cluster's state which ports should answer over IPv6, and requests a pass if they have
+        changed.
+        """
         wanted = wanted_ports(state)
         if wanted != self._wanted:
             self._wanted = wanted
             self._passes.wake()
 
     def follow_mesh(self, publications: Iterable[Publication]) -> None:
-        """Takes the published ports that are in place in the mesh."""
+        """Records which published ports the mesh has applied, as a relay starts only for those, and requests a
+        pass if they have changed.
+        """
         in_mesh = frozenset(RelayPort(port.protocol, port.published) for port in publications)
         if in_mesh != self._in_mesh:
             self._in_mesh = in_mesh
             self._passes.wake()
 
     def resync(self) -> None:
-        """Has a pass begin soon, as the host may have got IPv6 since the last one."""
+        """Requests a pass that starts and stops relays, as the host may have gained IPv6 since the last pass."""
         self._passes.wake()
 
     async def _pass(self) -> None:
@@ -97,7 +104,9 @@ class Ipv6Relays:
             self.faults = faults
 
     async def _start_relays(self, ports: Iterable[RelayPort]) -> dict[str, list[RelayPort]]:
-        """Returns the ports whose relays have not started, by the reason."""
+        """Starts a relay for each of ``ports``. Returns the ports whose relay failed to start, grouped by the
+        error message.
+        """
         failed: dict[str, list[RelayPort]] = {}
         for port in ports:
             try:

@@ -1,8 +1,9 @@
 """Computes the operations that limit tasks' bandwidth, from the wanted limits and the kernel's state. Pure.
 
-Each limited direction of a task has one ifb device with a token bucket, to which all of the task's interfaces are
-redirected, so that they share one budget. This is set up at the host's end of the interfaces, out of reach of the
-container's root. An ifb's alias names the network namespace that it serves; it is removed when that is gone.
+- Each limited direction of a task has one ifb device (intermediate functional block) with a token bucket. All of
+  the task's interfaces are redirected to that device, so that they share one budget.
+- The redirection is set up at the host's end of the interfaces, out of reach of the container's root.
+- An ifb's alias names the network namespace that it serves. The ifb is removed when that namespace is gone.
 """
 
 import hashlib
@@ -31,12 +32,14 @@ class ContainerNetns(msgspec.Struct, frozen=True):
 
     @property
     def alias(self) -> str:
-        """The alias that marks the namespace's devices."""
+        """The interface alias that marks the ifb devices which limit this namespace."""
         return f"{ALIAS_PREFIX}{self.pid}:{self.inode}"
 
 
 class TokenBucket(msgspec.Struct, frozen=True):
-    """A token bucket: bytes per second, bytes at once, and bytes that wait before packets are dropped."""
+    """The parameters of a token bucket filter, which limits bandwidth: ``rate`` in bytes per second, ``burst`` as
+    the bytes that may pass at once, and ``limit`` as the bytes that may queue before packets are dropped.
+    """
 
     rate: int
     burst: int
@@ -44,7 +47,9 @@ class TokenBucket(msgspec.Struct, frozen=True):
 
 
 class Ifb(msgspec.Struct, frozen=True):
-    """A device to which packets are redirected. ``rate`` is that of its token bucket, 0 without one."""
+    """An ifb device in the kernel, to which packets are redirected to limit their bandwidth. ``rate`` is the rate
+    of its token bucket in bytes per second, or 0 without one.
+    """
 
     name: str
     index: int
@@ -62,17 +67,17 @@ class ShapedVeth(msgspec.Struct, frozen=True):
 
 
 class Op(msgspec.Struct, frozen=True):
-    """One change."""
+    """The base class of the operations that change bandwidth limits in the kernel."""
 
 
 class RemoveIfb(Op, frozen=True, tag=True):
-    """Removes an ifb."""
+    """The operation that deletes an ifb device, which limits one direction of a task's traffic."""
 
     name: str
 
 
 class MakeIfb(Op, frozen=True, tag=True):
-    """Makes an ifb with its token bucket."""
+    """The operation that creates an ifb device whose token bucket limits one direction of a task's traffic."""
 
     name: str
     alias: str
@@ -80,7 +85,9 @@ class MakeIfb(Op, frozen=True, tag=True):
 
 
 class RedirectVeth(Op, frozen=True, tag=True):
-    """Redirects one direction of an interface to an ifb."""
+    """The operation that redirects one direction (``way``) of a container's interface to the ifb device ``name``,
+    which limits its bandwidth.
+    """
 
     veth: int
     way: str
@@ -94,7 +101,9 @@ IN, OUT = "in", "out"
 
 
 def parse_alias(alias: str) -> ContainerNetns | None:
-    """Returns the namespace that a device with this alias serves; None if it is not ours."""
+    """Returns the container namespace that an ifb device's alias names, or None if pyswarm has not set this
+    alias.
+    """
     pid, _, inode = alias.removeprefix(ALIAS_PREFIX).partition(":")
     ours = alias.startswith(ALIAS_PREFIX) and pid.isdecimal() and inode.isdecimal()
     return ContainerNetns(int(pid), int(inode)) if ours else None
@@ -106,7 +115,7 @@ def device_name(task_id: str, way: str) -> str:
 
 
 def bucket(bps: int) -> TokenBucket:
-    """Returns the token bucket for so many bits per second."""
+    """Returns the token bucket parameters that limit traffic to ``bps`` bits per second."""
     rate = bps // 8
     burst = max(_MIN_BURST_BYTES, rate // 100)
     return TokenBucket(rate, burst, burst + int(rate * _LATENCY_S))
@@ -119,7 +128,9 @@ def plan_task(
     veths: Iterable[ShapedVeth],
     ifbs: Mapping[str, Ifb],
 ) -> list[ShapingOp]:
-    """Returns the operations that a task's limits still need."""
+    """Returns the operations that are still needed to apply a task's bandwidth limits: creating or replacing its
+    ifb devices, and redirecting its interfaces to them.
+    """
     ops: list[ShapingOp] = []
     for way, bps in ((IN, limits.ingress_bps), (OUT, limits.egress_bps)):
         if not bps:
@@ -142,7 +153,9 @@ def plan_task(
 
 
 def stray(ifbs: Iterable[Ifb], wanted: Collection[str], alive: Collection[ContainerNetns]) -> list[ShapingOp]:
-    """Returns the removal of our devices whose container is gone; other devices are left alone."""
+    """Returns the operations that delete pyswarm's ifb devices which are not ``wanted`` by name and whose
+    namespace is not ``alive``. Other programs' devices are left alone.
+    """
     return [
         RemoveIfb(ifb.name)
         for ifb in ifbs

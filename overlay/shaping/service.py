@@ -1,7 +1,7 @@
 """Keeps the bandwidth limits of this host's tasks in the kernel, and repairs them after outside changes.
 
-A thread of its own compares everything when a container starts, when the kernel reports a change, and at each
-``resync``. The limits stay when the daemon ends, and the next one continues with what it finds.
+A dedicated thread compares all limits with the kernel when a container starts, when the kernel reports a change,
+and at each ``resync``. The limits stay when the daemon ends, and the next daemon continues with what it finds.
 """
 
 from collections.abc import Callable, Iterable
@@ -31,14 +31,18 @@ log = get_logger("shaping")
 
 
 class LimitedContainer(msgspec.Struct, frozen=True):
-    """A container and its limits."""
+    """A container's network namespace, and the bandwidth limits that it should have."""
 
     space: ContainerNetns
     limits: BandwidthLimits
 
 
 class ShapingPass(msgspec.Struct):
-    """The result of a pass. ``watched``: the devices that matter; ``failures``: task -> why."""
+    """The result of one pass over all bandwidth limits.
+
+    ``changed`` has the tasks whose limits needed a change, ``watched`` the indexes of the devices to monitor for
+    outside changes, and ``failures`` the error message for each task that could not be limited.
+    """
 
     changed: set[str] = msgspec.field(default_factory=set)
     watched: frozenset[int] = frozenset()
@@ -46,7 +50,9 @@ class ShapingPass(msgspec.Struct):
 
 
 class ShapingService:
-    """The limits of this host's tasks. ``on_repaired`` receives what was repaired."""
+    """Applies and maintains the bandwidth limits of this host's tasks. ``on_repaired`` receives the outside
+    changes that were repaired.
+    """
 
     def __init__(
         self,
@@ -74,20 +80,23 @@ class ShapingService:
         )
 
     def start(self) -> None:
-        """Starts watching, and removes what ended containers left behind."""
+        """Starts the background loop that maintains bandwidth limits. Its first pass removes the devices that
+        ended containers left behind.
+        """
         self._thread.start()
         self._passes.start()
         self.resync()
 
     async def stop(self) -> None:
-        """Stops watching; the limits stay."""
+        """Stops maintaining bandwidth limits. The limits stay in the kernel."""
         await self._passes.stop()
         self._monitor.stop()
         self._thread.stop()
 
     async def limit(self, task_id: str, pid: int, limits: BandwidthLimits) -> None:
-        """Limits the running container of a task; returns once that is in effect. If that fails it raises
-        OverlayError, and keeps trying."""
+        """Applies bandwidth limits to the running container of a task, and returns once they are in effect. If
+        that fails, it raises OverlayError, and later passes keep trying.
+        """
         space = space_of(pid)
         if space is None:
             return  # the container has ended, which will be reported
@@ -100,19 +109,22 @@ class ShapingService:
             raise OverlayError(reason)
 
     def forget_client(self, task_id: str) -> None:
-        """The container has ended; the devices that limited it are removed."""
+        """Forgets the limits of a task whose container has ended, and requests a pass that removes the devices
+        which limited it.
+        """
         if self._clients.pop(task_id, None) is not None:
             self._applied.pop(task_id, None)
             self._complaints.pop(task_id, None)
             self.resync()
 
     def resync(self) -> None:
-        """Has everything compared soon."""
+        """Requests a pass that compares all bandwidth limits with the kernel, and repairs them."""
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares all limits with the wanted ones, and repairs them. Returns how many were compared, and what
-        cannot be repaired."""
+        """Compares all bandwidth limits with the kernel now, and repairs them. Returns the number of limited
+        tasks, and a finding for each task whose limits cannot be applied.
+        """
         await self._pass()
         return len(self._clients), [
             Finding("limits", FAILED, f"bandwidth of task {task_id}: {reason}", repaired=False)
@@ -157,8 +169,9 @@ class ShapingService:
 
 
 def bring_all(clients: dict[str, LimitedContainer]) -> ShapingPass:
-    """Compares once and makes what is missing, in the worker thread. Without ``clients``, removes what nobody
-    needs."""
+    """Applies the bandwidth limits of ``clients`` where the kernel lacks them, and removes the ifb devices of
+    containers that are gone. Runs in the worker thread.
+    """
     done = ShapingPass()
     if not clients and not is_limited():
         return done

@@ -1,4 +1,5 @@
-"""Access to the kernel's traffic control. Blocking, for one worker thread.
+"""Reads and changes the kernel's traffic control (tc) to limit containers' bandwidth. Blocking, for one worker
+thread.
 
 A container's interfaces are found from the host's side: they are the veth pairs whose other end is in the network
 namespace of its process. Nothing inside the container is read.
@@ -55,7 +56,9 @@ def space_of(pid: int) -> ContainerNetns | None:
 
 
 class Shaper:
-    """Reads the host's devices once, and applies the changes after that."""
+    """Reads the host's ifb and veth devices, and applies the operations that limit bandwidth. An instance serves a
+    single pass, as it caches what it has read.
+    """
 
     def __init__(self, ipr: IPRoute) -> None:
         self._ipr = ipr
@@ -63,7 +66,9 @@ class Shaper:
 
     @cached_property
     def _veths(self) -> list[tuple[int, int | None]]:
-        """Devices, and the namespaces of their other ends. Slow to read, so only read when a task is limited."""
+        """The index of each veth device of the host, with the ID of the network namespace of its other end.
+        Reading them is slow, so they are read only when a task is limited.
+        """
         return [(int(m["index"]), m.get_attr("IFLA_LINK_NETNSID")) for m in self._ipr.get_links(kind="veth")]
 
     def ifbs(self) -> dict[str, Ifb]:
@@ -109,7 +114,7 @@ class Shaper:
         return 0
 
     def apply(self, ops: Iterable[ShapingOp]) -> None:
-        """Carries out a plan. Raises OverlayError."""
+        """Applies the operations to the kernel's traffic control, in their order. Raises OverlayError."""
         with _explained():
             for op in ops:
                 self._apply(op)
@@ -133,7 +138,7 @@ class Shaper:
         self._ipr.link("add", ifname=op.name, kind="ifb")
         index = self._index_of(op.name)
         try:
-            # First, as a device without it is never removed.
+            # The alias is set first, as a device without it would never be removed.
             self._ipr.link("set", index=index, ifalias=op.alias)
             burst, limit = op.bucket.burst, op.bucket.limit
             rate = f"{op.bucket.rate * 8}bit"
@@ -164,7 +169,9 @@ class Shaper:
 
 
 def _target(options: Any) -> int:
-    """Returns the index of the device to which an u32 filter redirects everything."""
+    """Returns the index of the device to which a u32 filter with these options redirects packets, or 0 if it does
+    not redirect.
+    """
     actions = options.get_attr("TCA_U32_ACT") if hasattr(options, "get_attr") else None
     for _, action in actions["attrs"] if actions is not None else ():
         given = action.get_attr("TCA_ACT_OPTIONS")
@@ -191,7 +198,9 @@ def _explained() -> Iterator[None]:
 
 
 def is_limited() -> bool:
-    """Whether there is any ifb device, which could limit a task. pyroute2 would take a thousand times longer."""
+    """Returns whether the host has any ifb device, which could be limiting a task. It uses raw netlink, as
+    pyroute2 would take a thousand times longer.
+    """
     with _explained(), rtnetlink.RouteSocket() as route:
         return any(True for _ in route.links("ifb"))
 
@@ -214,11 +223,13 @@ class TrafficMonitor(KernelNotifications):
         self._watched: frozenset[int] = frozenset()
 
     def watch(self, devices: frozenset[int]) -> None:
-        """Watches these devices, by index, from now on."""
+        """Replaces the set of watched devices, given by index. The monitor starts listening when the set becomes
+        non-empty, and stops when it becomes empty.
+        """
         before, self._watched = self._watched, devices
         if devices and not before:
             self.start()
-            self._on_change()  # as nobody has listened since these devices were looked at
+            self._on_change()  # Changes since these devices were read would have been missed.
         elif before and not devices:
             self.stop()
 
