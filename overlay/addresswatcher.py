@@ -12,22 +12,28 @@ from pyswarm.overlay.linux.sandboxes import Sandboxes
 
 log = get_logger("overlay")
 
-#: Above all ordinary processes: on a busy host the container would run first otherwise.
+#: The real-time priority of the thread. It is above all ordinary processes, or on a busy host the container would
+#: run first.
 _PRIORITY = 10
 
 
 class OtherNamespace(NamedTuple):
-    """``number`` is the one that this host's namespace has for it. ``find_path`` returns its path, or None if
-    it is not visible from here; the search takes milliseconds."""
+    """A network namespace other than the host's, such as that of a starting container.
+
+    ``number`` is the ID (nsid) by which the host's namespace knows it. ``find_path`` returns its path, or None if
+    it is not visible to this process; that search takes milliseconds.
+    """
 
     number: int
     find_path: Callable[[], str | None]
 
 
 class AddressWatcher:
-    """Calls ``on_added`` in its thread for each address that an interface in another namespace is given.
+    """Runs a thread that calls ``on_added`` whenever an interface in another network namespace gets an IPv4
+    address.
 
-    This only saves time. The caller does the same work for a running container if the call is missed or fails.
+    This lets the caller set up a container before its first process runs, and only saves time. If the call is
+    missed or fails, the caller does the same work once the container runs.
     """
 
     def __init__(self, name: str, on_added: Callable[[str, OtherNamespace], None]) -> None:
@@ -36,7 +42,9 @@ class AddressWatcher:
         self._sandboxes: Sandboxes | None = None
 
     def start(self) -> None:
-        """Starts listening, if the kernel allows it."""
+        """Starts the thread that listens for new addresses. If the kernel refuses the subscription, only logs a
+        warning.
+        """
         try:
             self._sandboxes = Sandboxes()
         except OverlayError as exc:
@@ -45,7 +53,7 @@ class AddressWatcher:
         threading.Thread(target=self._run, args=(self._sandboxes,), name=self._name, daemon=True).start()
 
     def stop(self) -> None:
-        """Stops listening."""
+        """Tells the thread to end, without waiting for it."""
         sandboxes, self._sandboxes = self._sandboxes, None
         if sandboxes is not None:
             sandboxes.close()

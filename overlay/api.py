@@ -1,6 +1,7 @@
-"""What agent and daemon call: keeps this host's part of the cluster's networks equal to the desired state in etcd.
+"""The overlay's interface for the agent and the daemon.
 
-Each call is passed to the parts that it concerns, which `overlay.parts` builds.
+The overlay keeps this host's part of the cluster's networks equal to the desired state in etcd. Each call is
+passed on to the parts that it concerns, which `overlay.parts` builds.
 """
 
 from collections.abc import Iterable, Mapping
@@ -88,21 +89,28 @@ __all__ = [
 
 
 class Overlay:
-    """The data plane of this host."""
+    """The data plane of this host: its cluster networks, service discovery, virtual IPs and published ports.
+
+    Each method passes the call on to the parts that it concerns. A "client" is a container of this host.
+    """
 
     def __init__(self, parts: OverlayParts) -> None:
         self._parts = parts
 
     async def start(self) -> None:
-        """See `OverlayParts.start`."""
+        """Starts all parts of the overlay. A network is touched only once it is attached."""
         await self._parts.start()
 
     async def stop(self) -> None:
-        """See `OverlayParts.stop`."""
+        """Stops all parts of the overlay. Devices and rules stay in the kernel, so containers keep their
+        connections.
+        """
         await self._parts.stop()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest desired state. The kernel follows soon after, then the answers to names."""
+        """Passes the newest desired state to the parts, and returns at once. They apply it to the kernel soon
+        after, and then to the answers of DNS.
+        """
         self._parts.desired.take(state)
         if self._parts.wireguard is not None:
             self._parts.wireguard.update(state)
@@ -116,7 +124,9 @@ class Overlay:
         self._parts.forwarding.follow(at_once=asked)
 
     async def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address: frames between hosts are sent from and accepted at it from now on."""
+        """Switches all parts to this host's new data-path address. From now on, frames between hosts are sent from
+        that address and accepted at it.
+        """
         self._parts.hosts.move(underlay_addr)
         self._parts.paths.move(underlay_addr)
         self._parts.replication.move(underlay_addr)
@@ -125,12 +135,19 @@ class Overlay:
         await self._parts.forwarding.move(underlay_addr)
 
     def rotate_key(self) -> None:
-        """Replaces this host's WireGuard key."""
+        """Schedules the replacement of this host's WireGuard key. Does nothing on a host that cannot have a
+        tunnel.
+        """
         if self._parts.wireguard is not None:
             self._parts.wireguard.rotate()
 
     async def attach(self, network: LocalNetwork) -> None:
-        """Joins a network whose bridge the engine has made. Returns once it is set up in the kernel."""
+        """Connects a network, whose bridge the engine has made, to the other hosts. Returns once it is set up in
+        the kernel.
+
+        Raises OverlayError if that fails, if the network is encrypted and this host cannot run WireGuard, or if it
+        is routed and its MTU does not fit the path to another host.
+        """
         if network.transport is NetworkTransport.ENCRYPTED:
             if self._parts.wireguard is None:
                 raise OverlayError(f"network {network.name} is encrypted, and this host has no WireGuard tunnel")
@@ -138,7 +155,8 @@ class Overlay:
         was_attached = any(each.network_id == network.network_id for each in self._parts.forwarding.attached)
         await self._parts.forwarding.attach(network)
         if was_attached:
-            return  # as after a restart of the engine: containers use it, so it must not be detached
+            # This happens after a restart of the engine. Containers use the network, so it must not be detached.
+            return
         try:
             await self._parts.reachability.admit(network)
         except OverlayError:
@@ -146,18 +164,23 @@ class Overlay:
             raise
 
     async def detach(self, network_id: str) -> None:
-        """Leaves a network. The engine removes the bridge, before or after this."""
+        """Removes this host's devices and entries for a network. The engine removes the bridge, before or after
+        this.
+        """
         await self._parts.forwarding.detach(network_id)
         if self._parts.wireguard is not None:
             self._parts.wireguard.detach(network_id)
 
     async def prune(self, keep_network_ids: Iterable[str] = ()) -> None:
-        """Removes the devices that an earlier process left behind, except those of attached networks and of
-        ``keep_network_ids``."""
+        """Removes the VXLAN devices that an earlier daemon left behind, except those of attached networks and of
+        ``keep_network_ids``.
+        """
         await self._parts.forwarding.prune(keep_network_ids)
 
     async def leave_mesh(self) -> None:
-        """Removes the published ports, the proxy, the tunnel and the resolver, as this host leaves the swarm."""
+        """Removes the published ports, the proxy, the IPv6 relays, anti-spoofing, the path for replication, the
+        resolver and the WireGuard tunnel. Call it when this host leaves the swarm.
+        """
         if self._parts.proxy is not None:
             await self._parts.proxy.leave()
         if self._parts.ipv6_relays is not None:
@@ -171,16 +194,22 @@ class Overlay:
             await self._parts.wireguard.leave()
 
     def configure_proxy(self, settings: ProxySettings | None, certificates: Mapping[str, str]) -> None:
-        """See `ProxyService.configure`."""
+        """Gives the HTTPS proxy its settings, and the certificate (PEM) for each domain name. With None as
+        settings, the proxy ends once its running requests have finished.
+        """
         if self._parts.proxy is not None:
             self._parts.proxy.configure(settings, certificates)
 
     def request_totals(self) -> Mapping[str, RequestCounts]:
-        """Returns how the requests to this host's proxy have ended, by the service's name."""
+        """Returns the counts of the requests that this host's HTTPS proxy has handled, by the name of the
+        service.
+        """
         return self._parts.requests.totals()
 
     async def until_withdrawn(self) -> None:
-        """Waits until the desired state has no container of this host any more, as after the node was removed."""
+        """Waits until the desired state lists no container of this host, as happens after the node was removed.
+        Returns at once if no state has been received.
+        """
 
         def withdrawn(state: OverlayState | None) -> bool:
             return state is None or all(each.node_id != self._parts.node_id for each in state.endpoints.values())
@@ -197,13 +226,13 @@ class Overlay:
         pid: int = 0,
         upstreams: Iterable[str] = (),
     ) -> None:
-        """Registers a container of this host: it asks for names from any of ``addrs``, and sees what is on these
-        networks.
+        """Registers a container of this host for DNS, virtual IPs and published ports.
 
-        Containers that can leave the host send their questions from their address on the egress bridge
-        (``egress_addr``), and their published ports are reached there. ``pid`` is one of the container's processes
+        The container may send DNS queries from any of ``addrs``, and can resolve the names on ``network_ids``. A
+        container that can leave the host sends its queries from its address on the egress bridge
+        (``egress_addr``), where its published ports are reached too. ``pid`` is one of the container's processes
         once it runs; virtual IPs work from then on. ``upstreams`` are the name servers to ask for names outside
-        the cluster; without any, the host's.
+        the cluster; if it is empty, the host's are asked.
         """
         addrs, network_ids = tuple(addrs), tuple(network_ids)
         self._parts.name_service.set_client(
@@ -214,28 +243,39 @@ class Overlay:
             self._parts.forwarding.set_egress_addr(client_id, egress_addr)
 
     def set_sender(self, client_id: str, sender: Sender) -> None:
-        """Sets what decides which source addresses a container may use, until `forget_client`."""
+        """Gives anti-spoofing the facts that decide which source addresses a container may use. They apply until
+        `forget_client`.
+        """
         self._parts.antispoof.set_sender(client_id, sender)
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Routes published ports to a container. Returns once that is in effect."""
+        """Routes published ports to a container at its address on the egress bridge. Returns once that is
+        applied.
+        """
         await self._parts.forwarding.let_in(client_id, egress_addr)
 
     async def restrict_ports(self, task_id: str) -> None:
-        """See `Forwarding.restrict_ports`."""
+        """Waits until only the allowed clients can reach the ports that a task publishes in mode ``host``. Raises
+        OverlayError if the restriction cannot be applied.
+        """
         await self._parts.forwarding.restrict_ports(task_id)
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
-        """See `Forwarding.forget_ended`."""
+        """Deletes the conntrack entries of closed TCP connections to a container's addresses. Call it before the
+        container is stopped; `Forwarding.forget_ended` says why.
+        """
         await self._parts.forwarding.forget_ended(addrs)
 
     async def limit(self, client_id: str, pid: int, limits: BandwidthLimits) -> None:
-        """Limits what the container with this process receives and sends, over all its interfaces together.
-        Returns once that is in effect; raises OverlayError."""
+        """Limits the bandwidth of the container that has the process ``pid``, over all its interfaces together.
+        Returns once the limits are applied. Raises OverlayError.
+        """
         await self._parts.shaping.limit(client_id, pid, limits)
 
     def forget_client(self, client_id: str) -> None:
-        """Removes a container from names, virtual IPs, published ports and limits; an unknown one is ignored."""
+        """Removes a container from DNS, virtual IPs, published ports, anti-spoofing and bandwidth limits. An
+        unknown container is ignored.
+        """
         self._parts.shaping.forget_client(client_id)
         self._parts.antispoof.forget_client(client_id)
         self._parts.name_service.forget_client(client_id)
@@ -243,18 +283,24 @@ class Overlay:
         self._parts.forwarding.forget_client(client_id)
 
     async def check(self, network_ids: Iterable[str] = ()) -> NodeReport:
-        """See `SelfCheck.check`."""
+        """Runs ``network check`` on this host: compares and repairs the data plane, probes other hosts and their
+        containers, and returns the report. ``network_ids`` limits the report to these networks; empty means all.
+        """
         return await self._parts.selfcheck.check(network_ids)
 
     def last_paths(self) -> ProbedPaths:
-        """See `SelfCheck.last_paths`."""
+        """Returns the results of the last regular probes of other hosts, with the current faults of this host's
+        firewall and IPv6 relays. It sends no probe.
+        """
         paths = self._parts.selfcheck.last_paths()
         relays = self._parts.ipv6_relays
         host = msgspec.structs.replace(paths.host, ipv6_faults=relays.faults if relays is not None else ())
         return msgspec.structs.replace(paths, firewall_faults=self._parts.firewall.faults, host=host)
 
     async def network_map(self, ref: str) -> NetworkMap:
-        """Returns who has which address on the network that ``ref`` means. Raises NotFound."""
+        """Returns which container or service has which address on a network. ``ref`` is the network's ID, its name
+        or a prefix of its ID. Raises NotFound.
+        """
         device = await self._parts.forwarding.underlay_device()
         here = {network.network_id for network in self._parts.forwarding.attached}
         return network_map(self._parts.desired.state, ref, device, self._parts.transports.clear.port, here)

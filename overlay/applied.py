@@ -1,8 +1,8 @@
-"""Tracks the last of the leader's writes that this host has fully applied.
+"""Tracks the last of the leader's writes to etcd that this host has fully applied.
 
-A host routes to tasks in two ways, which follow the cluster's state independently: names with virtual IPs, and
-published ports, followed by the proxy. A task may be stopped only once neither routes to it, so the slower of the
-two counts.
+A write is identified by its fence: the leader's Raft term and index. Two mechanisms send traffic to tasks, and
+they follow the cluster's state independently: DNS names with virtual IPs, and published ports with the proxy. A
+task may be stopped only once neither sends traffic to it, so the slower mechanism counts.
 """
 
 from collections.abc import Callable
@@ -14,10 +14,12 @@ _NOTHING = Synced((0, 0))
 
 
 class AppliedState:
-    """Records the leader's newest write that was received, and the newest that either way has applied.
+    """Tracks which of the leader's writes to etcd this host has received, and which it has applied both to DNS
+    names and to published ports.
 
-    ``on_applied`` receives the newest fence that both have applied, and whether the leader had asked for an
-    answer to it or to an earlier one.
+    ``on_applied`` is called with the newest fence (the leader's term and index) that both have applied. Its second
+    argument tells whether the leader waits for a confirmation of that write, or of an earlier write that was not
+    reported yet.
     """
 
     def __init__(self, on_applied: Callable[[Fence, bool], None]) -> None:
@@ -25,8 +27,9 @@ class AppliedState:
         self._received = self._names = self._ports = self._told = _NOTHING
 
     def received(self, synced: Synced | None) -> bool:
-        """Records a state that was received and is not in effect yet. Returns whether the leader asks for an
-        answer that it did not ask for before."""
+        """Records a write of the leader that was received and is not applied yet. Returns whether the leader has
+        made a new request that hosts confirm a write.
+        """
         before, self._received = self._received, synced or _NOTHING
         return self._received.asked > before.asked
 
@@ -41,6 +44,9 @@ class AppliedState:
         self._report()
 
     def _report(self) -> None:
+        """Calls ``on_applied`` with the newest write that both names and ports have applied, if there is such a
+        write.
+        """
         slower = min(self._names, self._ports, key=lambda synced: synced.fence)
         if slower is not _NOTHING:
             before, self._told = self._told, slower

@@ -7,11 +7,11 @@ from pyswarm.overlay.types.network import LocalNetwork, bridge_name
 
 
 def engine_range(subnet: str) -> str | None:
-    """Returns the part of a subnet from which the engine may allocate addresses by itself; None if the subnet is
-    too small.
+    """Returns the last four addresses of a subnet as a CIDR range, from which the engine may allocate addresses by
+    itself. Returns None if the subnet has fewer than eight addresses.
 
-    Containers of the cluster always come with an address. Should anybody make the engine allocate one itself, this
-    range at the end of the subnet keeps it away from the beginning, where the cluster's addresses start.
+    Containers of the cluster always come with an address. If somebody makes the engine allocate an address, this
+    range keeps it away from the beginning of the subnet, where the cluster's addresses start.
     """
     net = ipaddress.ip_network(subnet, strict=False)
     if net.prefixlen > net.max_prefixlen - 3:

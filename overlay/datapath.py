@@ -8,23 +8,30 @@ from pyswarm.overlay.transport.vxlan import Vxlan
 
 
 def uses_forwarder(transport: str) -> bool:
-    """Whether this host uses the UDP forwarder, given its setting: ``auto``, ``vxlan`` or ``udp``."""
+    """Returns whether this host does VXLAN in the userspace UDP forwarder instead of the kernel. ``transport`` is
+    its setting: ``auto``, ``vxlan`` or ``udp``.
+    """
     return transport == "udp" or (transport == "auto" and not kernel_has("vxlan"))
 
 
 def overlay_mtu(data_path_addr: str, at_most: int = 0) -> int:
-    """Returns the largest packet of a container that fits into one from this address to other hosts. ``at_most``
-    is a further limit, unless it is 0. Blocking; raises OverlayError."""
+    """Returns the MTU for containers: that of the interface with this address, minus the VXLAN overhead.
+    ``at_most`` is an upper limit, unless it is 0. Blocking; raises OverlayError.
+    """
     with netlink(Kernel) as kernel:
         return Vxlan(max_mtu=at_most).mtu(kernel.underlay(data_path_addr))
 
 
 def overhead_bytes(data_path_addr: str) -> int:
-    """Returns how much larger a container's packet is when it leaves from this address."""
+    """Returns how many bytes VXLAN adds to a container's packet, which depends on the IP version of the
+    address.
+    """
     return Vxlan().overhead_bytes(data_path_addr)
 
 
 def peer_addrs() -> list[str]:
-    """Returns the other hosts' data-path addresses, as the kernel has them. Blocking; raises OverlayError."""
+    """Returns the other hosts' data-path addresses, read from the FDB of the routing mesh's VXLAN device.
+    Blocking; raises OverlayError.
+    """
     with netlink(MeshNetlink) as kernel:
         return sorted(addr for addr in kernel.read_state().fdb.values() if not addr.startswith("?"))

@@ -1,4 +1,4 @@
-"""The desired state, as etcd delivered it last."""
+"""Holds the newest desired state of the overlay that etcd has delivered."""
 
 import asyncio
 from collections.abc import Callable
@@ -8,8 +8,11 @@ from pyswarm.overlay.order import Endpoints, split_away
 
 
 class DesiredState:
-    """``state`` is None until etcd has delivered one. It lacks the tasks of hosts that are away, which are in
-    ``away``: they only get forwarding entries."""
+    """Holds the newest desired state from etcd, and lets callers wait for a change.
+
+    ``state`` is None until etcd has delivered a state. The tasks of hosts that have stopped reporting to the
+    leader are not in ``state`` but in ``away``, as they only get forwarding entries.
+    """
 
     def __init__(self) -> None:
         self.state: OverlayState | None = None
@@ -17,12 +20,12 @@ class DesiredState:
         self._changed = asyncio.Event()
 
     def take(self, state: OverlayState) -> None:
-        """Takes a newer state."""
+        """Stores a newer state, and wakes the callers that wait in `until`."""
         self.state, self.away = split_away(state)
         self._changed.set()
 
     async def until(self, holds: Callable[[OverlayState | None], bool]) -> None:
-        """Waits for a state for which ``holds`` is true."""
+        """Waits until ``holds`` is true of the current state, which may be None."""
         while not holds(self.state):
             self._changed.clear()
             await self._changed.wait()

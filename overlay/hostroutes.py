@@ -13,13 +13,15 @@ from pyswarm.overlay.mesh.names import DEVICES
 from pyswarm.overlay.mesh.routing import PlainRoute, unicast_routes
 from pyswarm.overlay.types.network import is_overlay_bridge
 
-#: A wider route is half of a default route, as VPNs add it beside the real one.
+#: The shortest prefix that counts as a specific destination. A wider route is a part of a default route, such as
+#: the two halves that VPNs add beside the real default route.
 _WIDEST_PREFIX = 8
 
 
 def host_routes() -> tuple[HostRoute, ...]:
-    """Returns the routes to real destinations, in any table of the namespace of this process; the widest first.
-    Blocking; raises OverlayError."""
+    """Returns this host's routes to specific subnets, from all routing tables, the widest first. Default routes
+    and the cluster's own routes are left out. Blocking; raises OverlayError.
+    """
     try:
         with rtnetlink.RouteSocket() as sock:
             routes = list(unicast_routes(sock))
@@ -30,16 +32,17 @@ def host_routes() -> tuple[HostRoute, ...]:
 
 
 def _name_of(index: int) -> str:
+    """Returns the name of the device with this index, or an empty string if the device is gone."""
     with suppress(OSError):  # the device may be gone
         return socket.if_indextoname(index)
     return ""
 
 
 def to_somebody(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Iterator[HostRoute]:
-    """Yields the routes to real destinations.
+    """Yields the routes that lead to a specific subnet outside the cluster, the widest first.
 
-    Those of cluster networks and of the mesh are left out, and so are routes for everything else: default routes,
-    and those to a gateway for a whole private range. ``names``: of devices, by index. Pure.
+    Routes of cluster networks and of the routing mesh are left out. So are catch-all routes: default routes, and
+    routes to a gateway for a whole private range. ``names`` has the name of each device by its index. Pure.
     """
     found = {
         (route.dst, names[route.device])

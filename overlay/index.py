@@ -1,4 +1,6 @@
-"""Finds entries by what they belong to, and follows changes at the cost of what has changed."""
+"""An index that finds the entries of a mapping by terms such as names. An update reindexes only the entries that
+have changed.
+"""
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from typing import Generic, TypeVar
@@ -9,7 +11,9 @@ Term = TypeVar("Term", bound=Hashable)
 
 
 class TermIndex(Generic[Key, Entry, Term]):
-    """The entries of a mapping by their terms, such as names. ``terms_of`` returns those of an entry."""
+    """Indexes the entries of a mapping by search terms, such as names. ``terms_of`` returns the terms of an
+    entry.
+    """
 
     def __init__(self, terms_of: Callable[[Entry], Iterable[Term]]) -> None:
         self._terms_of = terms_of
@@ -21,8 +25,9 @@ class TermIndex(Generic[Key, Entry, Term]):
         return self._found.get(term, {}).values()
 
     def follow(self, entries: Mapping[Key, Entry]) -> set[Term]:
-        """Has the entries of this mapping from now on, which nobody changes any more. Returns the terms that have
-        other entries than before."""
+        """Updates the index to the entries of this mapping, and returns the terms whose entries have changed. The
+        index keeps the mapping, so the caller must not change it afterwards.
+        """
         before, self._entries = self._entries, entries
         changed: set[Term] = set()
         for key, entry in before.items():

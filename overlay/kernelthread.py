@@ -11,7 +11,7 @@ T = TypeVar("T")
 
 
 class KernelThread:
-    """Runs blocking functions one after the other."""
+    """A single worker thread that runs blocking functions for asyncio code, one after the other."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -19,7 +19,7 @@ class KernelThread:
 
     @property
     def started(self) -> bool:
-        """Whether functions can be run."""
+        """Whether the thread was started and has not been stopped since."""
         return self._executor is not None
 
     def start(self) -> None:

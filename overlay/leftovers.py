@@ -28,13 +28,18 @@ from pyswarm.overlay.wireguard.device import Device
 
 
 def _any_transports() -> Transports:
-    """Devices are removed by their names and marks, whichever transport made them."""
+    """Returns default transports, for a reconciler that only removes devices. Any transport will do, as devices
+    are removed by their names and aliases.
+    """
     return Transports(Vxlan())
 
 
 async def remove_leftover_devices() -> list[str]:
-    """Removes every VXLAN device of ours on a host that is in no swarm, and returns their names. One that stays
-    would hold the port that a new overlay needs. The resolver's address and our rules go too."""
+    """Removes all of pyswarm's VXLAN devices and rules, and the resolver's address, from a host that is in no
+    swarm. Returns the names of the removed devices of networks.
+
+    A device that stayed would hold the UDP port that a new overlay needs.
+    """
     await asyncio.to_thread(remove_local_addr, RESOLVER_ADDR)
     await asyncio.to_thread(MeshReconciler("", "", _any_transports).remove)
     await asyncio.to_thread(PathReconciler().remove)
@@ -44,15 +49,22 @@ async def remove_leftover_devices() -> list[str]:
 
 
 async def remove_saved_rules() -> None:
-    """Removes our rules and the engine's where they were loaded with a saved ruleset, and moves the
-    admin's that iptables cannot read. Raises OverlayError."""
+    """Cleans up after a saved nftables ruleset was loaded, as at boot.
+
+    Removes the stale copies of pyswarm's and the engine's rules, and moves the admin's rules that iptables cannot
+    read to a table of their own. Raises OverlayError.
+    """
     await asyncio.to_thread(remove_leftover_tables)
     await asyncio.to_thread(make_readable)
 
 
 def remove_devices_of_other_transport(*, userspace: bool) -> None:
-    """Removes our devices in the kernel's VXLAN if this host uses the forwarder, and the reverse. Both kinds need
-    the same UDP port, so a pass that replaces them one by one would fail until the last is gone. Blocking."""
+    """Removes pyswarm's kernel VXLAN devices if this host uses the UDP forwarder (``userspace``), and otherwise
+    the forwarder's TAP devices.
+
+    Both kinds need the same UDP port, so a pass that replaces them one by one would fail until the last is gone.
+    Blocking.
+    """
     # After an error, the passes report its cause and replace the devices on retries.
     with contextlib.suppress(OverlayError), netlink(Kernel) as kernel:
         ours = [link for link in kernel.devices().vxlans.values() if link.alias.startswith(ALIAS_PREFIX)]
@@ -78,7 +90,9 @@ async def remove_leftover_relays(run_dir: Path) -> None:
 
 
 async def remove_leftover_bridges() -> None:
-    """Removes our bridges after the engine that made them was removed from this host. Raises OverlayError."""
+    """Removes the bridges of cluster networks and the egress bridge. Call it after the engine that made them was
+    uninstalled. Raises OverlayError.
+    """
     await asyncio.to_thread(_remove_bridges)
 
 
@@ -89,10 +103,13 @@ def _remove_bridges() -> None:
 
 
 async def give_back_host() -> None:
-    """Restores the host's own settings once the containers and networks of a leaving host are gone: removes the
-    devices that limited tasks and our rules in the host's firewall, leaves one jump to the owner's iptables chain,
-    and has bridges pass iptables again if they did so before. The engine and the overlay change the last two with
-    each network, hence at the end. Raises OverlayError."""
+    """Undoes pyswarm's changes to the network settings of a host that leaves the swarm.
+
+    It removes the devices that limited the bandwidth of tasks, and pyswarm's rules in the host's firewall. It
+    leaves one jump to the chain DOCKER-USER, and lets bridged frames pass iptables again if they did so before.
+    Call it after the host's containers and networks are gone, as the engine and the overlay change the last two
+    with each network. Raises OverlayError.
+    """
     await asyncio.to_thread(_give_back_host)
 
 

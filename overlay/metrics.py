@@ -12,7 +12,9 @@ _SECONDS = (0.002, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 
 
 class OverlayMetrics:
-    """Registers the metrics with ``collectors``, or nowhere visible if that is None."""
+    """The Prometheus metrics of this host's networks, published ports and probes. They are registered with
+    ``collectors``, and are not exported if that is None.
+    """
 
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         collectors = CollectorRegistry() if collectors is None else collectors
@@ -96,13 +98,15 @@ class OverlayMetrics:
         )
 
     def in_place(self, networks: int, entries: Sequence[Entries]) -> None:
-        """Reports the attached networks and their entries."""
+        """Sets the gauges of attached networks, and of their FDB and neighbour entries."""
         self.networks.set(networks)
         self.fdb_entries.set(sum(len(each.fdb) for each in entries))
         self.neighbours.set(sum(len(each.neighbours) for each in entries))
 
     def mesh(self, publications: Sequence[Publication], took_s: float) -> None:
-        """Reports a finished pass over published ports."""
+        """Records a finished reconciliation of published ports: how many ports and ready tasks there are, and how
+        long it took.
+        """
         self._published.set(len(publications))
         self._backends.set(sum(len(p.ready) for p in publications))
         self._mesh_seconds.observe(took_s)

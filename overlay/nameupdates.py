@@ -1,8 +1,9 @@
-"""Brings virtual IPs up to date with the desired state, then names, so that a virtual IP works before any
-container learns of it.
+"""Applies the desired state to virtual IPs and then to DNS names, so that a virtual IP works before any container
+learns of it.
 
-This runs beside the passes over forwarding entries, which mostly exist long before a task is ready. Where they do
-not, they are made first; those of a task that has ended are removed last.
+This runs beside the loop that keeps the forwarding entries (FDB and neighbours). A task's entries mostly exist
+long before it is ready. If they do not, they are made first. The entries of a task that has ended are removed
+last.
 """
 
 from collections.abc import Callable
@@ -17,7 +18,7 @@ from pyswarm.overlay.vips.service import VipService
 
 
 class NameUpdates:
-    """Has names and virtual IPs follow the desired state."""
+    """Runs a loop that applies each new desired state to this host's virtual IPs and DNS names."""
 
     def __init__(
         self,
@@ -39,15 +40,15 @@ class NameUpdates:
         self._passes = PassLoop("overlay-names", self._pass, on_failure)
 
     def start(self) -> None:
-        """Starts following the desired state."""
+        """Starts the loop that applies the desired state to virtual IPs and DNS names."""
         self._passes.start()
 
     async def stop(self) -> None:
-        """Stops following it. Names and virtual IPs stay as they are."""
+        """Stops the loop. Names and virtual IPs stay as they are."""
         await self._passes.stop()
 
     def wake(self) -> None:
-        """Has the newest desired state followed soon."""
+        """Makes the loop apply the newest desired state soon."""
         self._passes.wake()
 
     async def _pass(self) -> None:

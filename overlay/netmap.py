@@ -1,4 +1,6 @@
-"""Lists who has which address on a network, for people who read captured frames. Pure."""
+"""Lists which container or service has which address on a network, so that ``network capture`` can show names.
+Pure.
+"""
 
 from collections.abc import Container
 
@@ -28,8 +30,11 @@ def find_network(state: OverlayState, ref: str) -> NetworkEntry:
 
 
 def network_map(state: OverlayState | None, ref: str, device: str, port: int, here: Container[str]) -> NetworkMap:
-    """Returns the map of the network that ``ref`` means. ``device`` carries the frames between hosts, ``port`` is
-    their UDP port, and ``here`` has the ids of the networks that this host is attached to."""
+    """Returns the addresses on a network with the names of their holders: the gateway, virtual IPs and containers.
+
+    ``ref`` is the network's ID, its name or a prefix of its ID. ``device`` carries the frames between hosts,
+    ``port`` is their UDP port, and ``here`` has the IDs of the networks that this host is attached to.
+    """
     if state is None:
         raise OverlayError("this host has not received the cluster's networks yet")
     network = find_network(state, ref)

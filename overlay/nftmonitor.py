@@ -1,11 +1,13 @@
-"""Receives the kernel's reports of changes to nftables by others, and calls back when something has to be
-repaired.
+"""Watches for changes that other processes make to nftables, and calls back when something may need a repair.
 
-On the host, these are changes to the mesh's table and to the chains in which it has rules: reloading a firewall
-often begins with ``nft flush ruleset``, which removes the table, and an engine that starts rewrites its chains.
-The engine's rules have a callback of their own, as they change with each container. In containers, it is the table
-of virtual IPs: one socket receives reports from every network namespace that is connected to this one by a pair of
-devices. Changes by this process are reported too and ignored; the kernel says which of its threads made them.
+On the host, it watches pyswarm's tables and the chains in which the routing mesh has rules. Reloading a firewall
+often begins with ``nft flush ruleset``, which removes the tables, and an engine that starts rewrites its chains.
+The engine's rules have a callback of their own, as they change with each container.
+
+In containers, it watches the table of virtual IPs. One socket receives the notifications of every network
+namespace that is connected to the host's by a veth pair.
+
+Changes by this process are reported too, and are ignored. The kernel says which thread made a change.
 """
 
 import os
@@ -26,7 +28,7 @@ from pyswarm.overlay.vips.plan import TABLE
 
 _SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES = 270, 1, 7
 _SUBSYSTEM_NFTABLES = 10
-# NFT_MSG_*: the last message of each transaction, with the process that made it.
+# The types of messages (NFT_MSG_*). _NEWGEN ends each transaction, and names the process that made it.
 _NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE, _NEWGEN = 0, 2, 3, 5, 6, 8, 15
 _TABLE, _CHAIN_OF_RULE, _CHAIN_NAME, _GEN_PID = 1, 2, 3, 2
 _NFGENMSG_BYTES = 4
@@ -41,7 +43,9 @@ _SHARED_CHAINS = frozenset({"FORWARD", "PREROUTING", "POSTROUTING", "OUTPUT"})
 
 
 class _Changes(Flag):
-    """What a transaction has changed."""
+    """Flags for the rules that an nftables transaction has changed: pyswarm's on the host (MESH), the engine's, a
+    container's table of virtual IPs (TABLE), or the admin's firewall.
+    """
 
     NOTHING = 0
     MESH = auto()
@@ -54,10 +58,14 @@ _ALL_OF_HOST = _Changes.MESH | _Changes.ENGINE | _Changes.FIREWALL
 
 
 class NftMonitor(KernelNotifications):
-    """Calls ``on_change`` when another process changed the mesh's table or a chain in which it has rules,
-    ``on_table`` when one changed a container's table of virtual IPs, and ``on_engine`` when the engine's rules may
-    have changed, by the engine itself or others. ``on_firewall`` is for the admin's rules. Runs on the event
-    loop."""
+    """Listens on the event loop for nftables changes by other processes, and calls the callback for what was
+    changed.
+
+    - ``on_change``: one of pyswarm's tables on the host, or a chain in which the routing mesh has rules.
+    - ``on_table``: a container's table of virtual IPs.
+    - ``on_engine``: the engine's rules, which the engine itself may have changed.
+    - ``on_firewall``: the admin's firewall rules.
+    """
 
     _subject = "nftables"
     _protocol = rtnetlink.NETLINK_NETFILTER
@@ -97,7 +105,10 @@ class NftMonitor(KernelNotifications):
                 call()
 
     def _heard(self, data: bytes, where: int) -> _Changes:
-        """Returns what the completed transactions of other processes have changed."""
+        """Parses a datagram of nftables notifications, and returns what the transactions that end in it have
+        changed. Transactions of this process are ignored. ``where`` is the ID of the network namespace that the
+        datagram is from.
+        """
         if where != nsid.HERE:
             return self._heard_of_container(data, where)
         changed = _Changes.NOTHING
@@ -116,11 +127,12 @@ class NftMonitor(KernelNotifications):
         return changed
 
     def _heard_of_container(self, data: bytes, where: int) -> _Changes:
-        """Returns the same for a container's namespace.
+        """Parses a datagram from a container's namespace. Returns TABLE if it ends a transaction in which another
+        process changed the table of virtual IPs, and otherwise NOTHING.
 
         For each new task, this process changes a table in each container, and the kernel reports every part of
-        that. So messages before the end of a transaction, which comes alone, are only searched for the table's
-        name.
+        that. So the messages before the end of a transaction are not parsed, but only searched for the table's
+        name. The end comes in a datagram of its own.
         """
         kind, _, _, start, end = next(rtnetlink.messages(data))
         if kind & 0xFF != _NEWGEN:
@@ -134,19 +146,22 @@ class NftMonitor(KernelNotifications):
 
 
 def _is_own(end: rtnetlink.Attrs) -> bool:
-    """Whether a thread of this process made the transaction that ends with this message."""
+    """Returns whether a thread of this process made the transaction that ends with this message."""
     pid = end.get(_GEN_PID, b"")
     return len(pid) == _BIG_U32.size and os.path.exists(f"/proc/self/task/{_BIG_U32.unpack(pid)[0]}")
 
 
 def _touches(kind: int, attrs: rtnetlink.Attrs) -> _Changes:
+    """Returns which kinds of the host's rules one nftables message changes."""
     found = _Changes.MESH if _touches_mesh(kind, attrs) else _Changes.NOTHING
     found |= _Changes.FIREWALL if _touches_firewall(kind, attrs) else _Changes.NOTHING
     return found | (_Changes.ENGINE if _touches_engine(kind, attrs) else _Changes.NOTHING)
 
 
 def _touches_firewall(kind: int, attrs: rtnetlink.Attrs) -> bool:
-    """Not for sets, to which a blocklist may add all the time."""
+    """Returns whether an nftables message changes a table, chain or rule of the admin's firewall. Changes of sets
+    do not count, as a blocklist may add elements all the time.
+    """
     if kind not in (_NEWTABLE, _DELTABLE, _NEWCHAIN, _DELCHAIN, _NEWRULE, _DELRULE):
         return False
     table = rtnetlink.text(attrs.get(_TABLE, b""))
@@ -155,6 +170,7 @@ def _touches_firewall(kind: int, attrs: rtnetlink.Attrs) -> bool:
 
 
 def _touches_engine(kind: int, attrs: rtnetlink.Attrs) -> bool:
+    """Returns whether an nftables message is about an iptables chain in which the engine has rules."""
     if rtnetlink.text(attrs.get(_TABLE, b"")) not in _ENGINE_TABLES:
         return False
     chain = rtnetlink.text(attrs.get(_CHAIN_OF_RULE if kind in (_NEWRULE, _DELRULE) else _CHAIN_NAME, b""))
@@ -162,6 +178,9 @@ def _touches_engine(kind: int, attrs: rtnetlink.Attrs) -> bool:
 
 
 def _touches_mesh(kind: int, attrs: rtnetlink.Attrs) -> bool:
+    """Returns whether an nftables message is about one of pyswarm's tables, or about a chain of others on which
+    the routing mesh depends.
+    """
     table = rtnetlink.text(attrs.get(_TABLE, b""))
     if table in _OUR_TABLES or table.startswith(TABLE_PREFIX):
         return True

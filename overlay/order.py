@@ -1,8 +1,11 @@
-"""Decides in which order a host adds new tasks and removes ended ones.
+"""Decides in which order a host adds new tasks and removes ended tasks.
 
-Names with virtual IPs, and forwarding entries, follow the state in etcd independently. A client that is sent to a
-task without forwarding entries gets no answer to its ARP request, and after three seconds "no route to host". So a
-task's entries are made before names and virtual IPs lead to it, and are removed only once they no longer do.
+DNS names with virtual IPs follow the state in etcd independently of the forwarding entries (FDB and neighbours). A
+client that is sent to a task without forwarding entries gets no answer to its ARP request, and after three seconds
+"no route to host". Hence two rules:
+
+- A task's forwarding entries are made before names and virtual IPs lead to the task.
+- They are removed only after names and virtual IPs have stopped leading to the task.
 """
 
 from collections.abc import Collection
@@ -15,8 +18,9 @@ Endpoints = dict[tuple[str, str], EndpointEntry]
 
 
 def lacks_entries(state: OverlayState, entries_made: OverlayState | None, network_ids: Collection[str]) -> bool:
-    """Whether ``state`` has a ready task on one of these networks for which the forwarding entries, made from
-    ``entries_made``, are missing."""
+    """Returns whether ``state`` has a ready task on one of these networks whose forwarding entries are missing or
+    outdated. ``entries_made`` is the state from which the present entries were made.
+    """
     have = {} if entries_made is None else entries_made.endpoints
     return any(
         (known := have.get(key)) is not endpoint  # states share the entries that did not change
@@ -28,9 +32,12 @@ def lacks_entries(state: OverlayState, entries_made: OverlayState | None, networ
 
 
 def with_still_named(state: OverlayState, named: OverlayState | None) -> OverlayState:
-    """Returns ``state`` with those tasks added that it no longer has, but that names and virtual IPs, made from
-    ``named``, still lead to; the same object when there are none. An address that another task has by now stays
-    with that one."""
+    """Returns ``state`` plus the ended tasks to which DNS names and virtual IPs still lead, so that these tasks
+    keep their forwarding entries.
+
+    ``named`` is the state from which the names were made. The tasks are added as not ready, and not at all if
+    another task has their address by now. Returns the same object if nothing is added.
+    """
     if named is None or named.endpoints is state.endpoints:
         return state
     gone = {
@@ -50,7 +57,9 @@ def with_still_named(state: OverlayState, named: OverlayState | None) -> Overlay
 
 
 def split_away(state: OverlayState) -> tuple[OverlayState, Endpoints]:
-    """Separates the tasks of hosts that are away from the rest of the state. They only get forwarding entries."""
+    """Returns the state without the endpoints of hosts that have stopped reporting to the leader, and those
+    endpoints. Such endpoints only get forwarding entries.
+    """
     away = {key: endpoint for key, endpoint in state.endpoints.items() if endpoint.away is True}
     if not away:
         return state, away
@@ -59,14 +68,16 @@ def split_away(state: OverlayState) -> tuple[OverlayState, Endpoints]:
 
 
 def with_away(state: OverlayState | None, away: Endpoints) -> OverlayState | None:
-    """Returns the state with the tasks of hosts that are away added again."""
+    """Returns the state with the endpoints in ``away`` added again, which `split_away` had taken out."""
     if state is None or not away:
         return state
     return msgspec.structs.replace(state, endpoints=away | state.endpoints)
 
 
 class UpdateOrder:
-    """Remembers from which states this host's entries and names were made last, to decide what comes next."""
+    """Remembers from which desired states this host's forwarding entries and its DNS names were last made. That
+    tells whether a task's entries have to be made before its names, or kept until its names are gone.
+    """
 
     def __init__(self) -> None:
         self._entries_state: OverlayState | None = None  # what forwarding entries were made from
@@ -74,11 +85,15 @@ class UpdateOrder:
         self._kept = False  # there are entries for ended tasks that names may still lead to
 
     def lacks_entries(self, state: OverlayState, network_ids: Collection[str]) -> bool:
-        """See the function `lacks_entries`."""
+        """Returns whether ``state`` has a ready task on one of these networks whose forwarding entries are not
+        made yet.
+        """
         return lacks_entries(state, self._entries_state, network_ids)
 
     def state_for_entries(self, state: OverlayState | None) -> OverlayState | None:
-        """Returns the state from which forwarding entries are to be made, given the newest ``state``."""
+        """Returns the state from which forwarding entries are to be made: the newest ``state``, plus the ended
+        tasks to which names still lead.
+        """
         want = None if state is None else with_still_named(state, self._named_state)
         self._kept = want is not state
         return want

@@ -1,7 +1,7 @@
 """Builds the parts of the overlay, connects them to each other, and starts and stops them in order.
 
-Each part has a loop and a thread for the kernel of its own: forwarding, virtual IPs, bandwidth limits,
-anti-spoofing, replication, the engine's rules, and the host's firewall.
+Each of these parts has its own loop, and its own thread for calls to the kernel: forwarding, virtual IPs,
+bandwidth limits, anti-spoofing, replication, the engine's rules, and the host's firewall.
 """
 
 import asyncio
@@ -68,7 +68,9 @@ RESYNC_S = 30.0
 
 
 class OverlayParts:
-    """The parts of this host's data plane. Only `overlay.api.Overlay` calls them."""
+    """Builds, connects, starts and stops the parts of this host's data plane, such as forwarding, DNS and the
+    proxy. Only `overlay.api.Overlay` calls them.
+    """
 
     def __init__(
         self,
@@ -247,7 +249,9 @@ class OverlayParts:
         )
 
     async def start(self) -> None:
-        """Starts watching, repairing and answering names. A network is touched only once it is attached."""
+        """Removes stale tables and devices, and starts all parts in order. A network is touched only once it is
+        attached.
+        """
         with suppress(OverlayError):  # the passes report what is wrong with nftables
             await asyncio.to_thread(remove_leftover_tables)
         await asyncio.to_thread(remove_devices_of_other_transport, userspace=self._userspace)
@@ -279,7 +283,7 @@ class OverlayParts:
         self._tasks.spawn(self.selfcheck.run(), "probe")
 
     async def stop(self) -> None:
-        """Stops watching and answering names. The data plane stays in place, so containers go on talking."""
+        """Stops all parts in order. Devices and rules stay in the kernel, so containers keep their connections."""
         await self.name_service.stop()
         self._nft_monitor.stop()
         await self._tasks.stop()
@@ -299,7 +303,12 @@ class OverlayParts:
             await self.wireguard.stop()
 
     def _routes_applied(self, routes: tuple[ProxyRoute, ...], synced: Synced | None) -> None:
-        """The leader's write counts as applied only when the proxy has followed the mesh."""
+        """Passes the routes that the routing mesh has just applied on to the request metrics, the IPv6 relays and
+        the proxy.
+
+        The leader's write ``synced`` counts as applied once the proxy has followed too, or at once on a host
+        without a proxy.
+        """
         self.requests.retain({route.service_name for route in routes})
         if self.ipv6_relays is not None:
             self.ipv6_relays.follow_mesh(self._mesh.publications)
@@ -309,10 +318,14 @@ class OverlayParts:
             self.applied_state.ports_applied(synced)
 
     def _route_to(self, node_ids: frozenset[str]) -> None:
+        """Sets the nodes that routed networks reach without VXLAN, and schedules a reconciliation."""
         self.transports = msgspec.structs.replace(self.transports, direct=node_ids)
         self.forwarding.resync()
 
     def _relay(self, relayed: Mapping[str, int]) -> None:
+        """Gives the encrypted transport the relay of each host that is not reached directly, and schedules a
+        reconciliation.
+        """
         if isinstance(encrypted := self.transports.encrypted, Encrypted):
             encrypted = msgspec.structs.replace(encrypted, relayed=relayed)
             self.transports = msgspec.structs.replace(self.transports, encrypted=encrypted)
@@ -326,7 +339,9 @@ class OverlayParts:
         return self.transports
 
     async def _resync(self) -> None:
-        """Has everything compared regularly, as a report of the kernel can be lost."""
+        """Makes the parts compare the kernel with the desired state at regular intervals, as a kernel notification
+        can be lost. Runs until it is cancelled.
+        """
         while True:
             await self._clock.sleep(self._resync_s)
             for part in (self.vips, self.shaping, self._engine_rules, self.firewall):
@@ -341,8 +356,9 @@ class OverlayParts:
         self.replication.resync()
 
     def _engine_repaired(self, found: list[Finding]) -> None:
-        """Reports the engine's rules that were put back, and starts a pass: the mesh may have a substitute for
-        some of them, which has to go."""
+        """Records that some of the engine's iptables rules were restored, and schedules a reconciliation of
+        forwarding. The routing mesh may have added substitutes for these rules, which have to go.
+        """
         self._metrics.repairs.inc(len(found))
         self._repairs.add(found)
         self.forwarding.resync()

@@ -1,4 +1,6 @@
-"""The loop that every part of the overlay has: whenever there is a reason, a pass compares and repairs."""
+"""The reconciliation loop that each part of the overlay runs. A pass is one comparison of the kernel with the
+desired state, and the repair of every difference.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -7,14 +9,15 @@ from pyswarm.common.runtime.asyncio_tasks import TaskGroupOwner
 
 
 async def _at_once() -> None:
-    """Lets a pass begin as soon as there is a reason."""
+    """Does nothing. As the default for ``collect``, it lets a pass begin without delay."""
 
 
 class PassLoop:
-    """Runs ``one_pass`` after `wake`; several calls before it begins cause only one pass.
+    """A background loop that runs ``one_pass`` after each call of `wake`. Several calls before a pass begins cause
+    only one pass.
 
-    Others may ask for a pass too. Whatever must not run beside another pass holds ``turn`` meanwhile. ``collect``
-    waits for further reasons before a pass begins.
+    Code outside the loop may run a pass too, so whatever must not run beside another pass holds the lock ``turn``.
+    ``collect`` is awaited before each pass, so that more changes can accumulate.
     """
 
     def __init__(
@@ -36,13 +39,13 @@ class PassLoop:
         self._tasks.spawn(self._run(), "passes")
 
     async def stop(self) -> None:
-        """Ends the loop, and waits for a pass that somebody else has begun."""
+        """Ends the loop, and waits until no other caller holds the lock ``turn``."""
         await self._tasks.stop()
         async with self.turn:
             pass
 
     def wake(self) -> None:
-        """Has a pass begin soon."""
+        """Schedules a pass, and returns at once."""
         self._reason.set()
 
     async def _run(self) -> None:

@@ -1,4 +1,7 @@
-"""Recognizes a state of the cluster that only says which tasks are ready, as most do while tasks start. Pure."""
+"""Predicates on the desired state that tell the forwarding loop what to wait for and what it can skip. Pure.
+
+While tasks start, most new states differ only in which tasks are ready, and need no change in the kernel.
+"""
 
 from msgspec.structs import replace
 
@@ -6,9 +9,10 @@ from pyswarm.overlay.etcd.model import OverlayState
 
 
 def same_paths(state: OverlayState, before: OverlayState) -> bool:
-    """Whether forwarding entries and published ports are the same in both states.
+    """Returns whether two states need the same forwarding entries and published ports. That is so if they differ
+    at most in the readiness of tasks whose services have neither published ports nor domains.
 
-    A task has its entries before it is ready. Published ports and the proxy lead to ready tasks only.
+    A task has its entries before it is ready, but published ports and the proxy lead to ready tasks only.
     """
     if (state.nodes, state.networks, state.services) != (before.nodes, before.networks, before.services):
         return False
@@ -26,7 +30,9 @@ def same_paths(state: OverlayState, before: OverlayState) -> bool:
 
 
 def lists_task(state: OverlayState | None, task_id: str) -> bool:
-    """Whether the state has the task, with its HTTP port if its service has domains."""
+    """Returns whether the state has an endpoint of the task. If the task's service has domains, the endpoint must
+    have its HTTP port too.
+    """
     if state is None:
         return False
     return any(
@@ -37,11 +43,11 @@ def lists_task(state: OverlayState | None, task_id: str) -> bool:
 
 
 def lists_restricted_ports(state: OverlayState | None, task_id: str) -> bool:
-    """Whether the state has the restricted ports of the task."""
+    """Returns whether the state lists a port of the task, in mode ``host``, that only some clients may reach."""
     nodes = state.nodes.values() if state is not None else ()
     return any(port.task_id == task_id for node in nodes for port in node.restricted or ())
 
 
 def publishes(state: OverlayState | None) -> bool:
-    """Whether any service publishes a port or has a domain."""
+    """Returns whether any service publishes a port or has a domain."""
     return state is not None and any(service.uses_mesh for service in state.services.values())

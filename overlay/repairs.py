@@ -1,4 +1,4 @@
-"""Remembers what was repaired on this host, and when everything was in order last."""
+"""Remembers the recent repairs of this host's data plane, and when it was last found to be in order."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -15,7 +15,11 @@ MAX_REMEMBERED = 200
 
 
 class Repairs:
-    """Most repairs are made on the kernel's report, before anybody asks for a check."""
+    """Remembers the recent repairs of this host's data plane, and counts them in the metrics.
+
+    ``network check`` reports them, as most repairs follow a kernel notification and are done before anybody runs a
+    check.
+    """
 
     def __init__(self, clock: Clock, metrics: OverlayMetrics) -> None:
         self._clock = clock
@@ -32,12 +36,15 @@ class Repairs:
             self._remembered.append((now_s, finding))
 
     def all_in_order(self) -> None:
-        """Everything was compared just now, and is in its desired state."""
+        """Records that a full comparison has just ended with everything in its desired state. This resets the
+        metric of the last check's age.
+        """
         self._in_order_at_s = self._clock.monotonic()
 
     def recent(self, failed: Iterable[Finding]) -> list[Finding]:
-        """Returns the latest repairs, the newest first, without those that did not last and so are in
-        ``failed``."""
+        """Returns the repairs of the last ``MEMORY_S`` seconds with their ages, the newest first. Repairs that did
+        not last, and so are in ``failed``, are left out.
+        """
         now_s = self._clock.monotonic()
         broken = {(f.kind, f.what, f.text) for f in failed}
         return [

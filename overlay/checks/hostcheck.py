@@ -30,7 +30,11 @@ TIMEOUT_S = 1.5
 
 
 class HostCheck:
-    """``attached`` returns the networks that this host is attached to."""
+    """Pings the other hosts on each transport, measures the MTU of the paths, and looks for the reason why a host
+    does not answer.
+
+    ``attached`` returns the networks that this host is attached to.
+    """
 
     def __init__(
         self,
@@ -45,11 +49,11 @@ class HostCheck:
         self._attached = attached
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address."""
+        """Uses this host's new data-path address for later probes."""
         self._underlay_addr = underlay_addr
 
     async def probe(self, state: OverlayState) -> tuple[ProbeResult, ...]:
-        """Sends a small packet to each other host through each tunnel."""
+        """Pings each other host through each tunnel, and returns one result for each host."""
         others = [node_id for node_id in state.nodes if node_id != self._node_id]
         try:
             underlay = await asyncio.to_thread(self._underlay)
@@ -60,8 +64,9 @@ class HostCheck:
         return tuple(probe_result(node_id, zip(paths, echoes, strict=True)) for node_id in others)
 
     async def conflicts(self, state: OverlayState, unreachable: Collection[str]) -> HostNetwork:
-        """Looks for the reason why these nodes do not answer: an address that two machines have, or a route that
-        takes the packets for those nodes."""
+        """Returns the possible causes on this host why the ``unreachable`` nodes do not answer: an address that
+        two machines have, or a routing rule that diverts the packets for those nodes.
+        """
         if not unreachable:
             return HostNetwork()
         try:
@@ -79,8 +84,9 @@ class HostCheck:
     async def measure(
         self, state: OverlayState, reached: Sequence[ProbeResult]
     ) -> tuple[tuple[ProbeResult, ...], list[Finding]]:
-        """Sends full-size packets to the hosts that answered. Returns their results with the sizes that pass, and
-        a finding for each MTU that is too small."""
+        """Measures the path MTU to the hosts that answered a probe. Returns their results with the measured sizes
+        added, and a finding for each path or network whose MTU does not fit.
+        """
         try:
             underlay = await asyncio.to_thread(self._underlay)
         except OverlayError:
@@ -99,8 +105,11 @@ class HostCheck:
 
 
 def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
-    """Returns the device, such as a VPN's, to which a routing rule sends the packets for other hosts. A swarm may
-    run over a VPN, so the device that has ``own_addr`` is in order."""
+    """Returns the device, such as a VPN's, to which a routing rule diverts the packets for other hosts, or an
+    empty string.
+
+    A swarm may run over a VPN, so a route that sends from ``own_addr`` is no diversion.
+    """
     for addr in peer_addrs:
         if source_towards(addr) not in ("", own_addr):
             return policy_route_device(addr)
@@ -108,6 +117,9 @@ def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
 
 
 def _echoes(paths: TransportPaths) -> dict[str, Echo]:
+    """Pings the hosts on one transport, and returns the answers by node ID. Routed paths are not pinged.
+    Blocking.
+    """
     if not paths.device:
         return {}  # a host is routed to only while it answers the transport's own probes
     try:
@@ -117,6 +129,9 @@ def _echoes(paths: TransportPaths) -> dict[str, Echo]:
 
 
 def _sizes(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:
+    """Returns the path MTU to each address of one transport whose node ID and transport name are in ``working``.
+    Blocking.
+    """
     addrs = [addr for node_id, addr in paths.addrs.items() if (node_id, paths.names[node_id]) in working]
     try:
         return path_mtus(addrs, paths.device, paths.mtu)

@@ -17,11 +17,12 @@ from pyswarm.overlay.types.network import LocalNetwork, Underlay
 
 
 class TransportPaths(msgspec.Struct, frozen=True):
-    """The paths of one transport to other hosts. ``addrs`` and ``names`` have, by node id, the address that
-    answers and the name of the transport. ``mtu`` is the largest packet of a container that they have to carry.
+    """The paths to other hosts that are probed on one transport, such as VXLAN or WireGuard.
 
-    An empty ``device`` means the data path itself, where a firewall may drop ICMP without harm.
-    ``extra_bytes`` is the transport's overhead beyond that of VXLAN, to which the setting ``mtu`` refers.
+    ``addrs`` has the address to ping and ``names`` the transport's name, both by node ID. ``mtu`` is the largest
+    packet of a container that the paths have to carry. An empty ``device`` means the data-path interface itself,
+    where a firewall may drop ICMP without harm. ``extra_bytes`` is the transport's overhead beyond that of VXLAN,
+    to which the setting ``mtu`` refers.
     """
 
     addrs: Mapping[str, str]
@@ -34,7 +35,9 @@ class TransportPaths(msgspec.Struct, frozen=True):
 def host_paths(
     state: OverlayState, node_id: str, underlay: Underlay, transports: Transports
 ) -> list[TransportPaths]:
-    """Returns the paths of each transport that the cluster uses."""
+    """Returns the paths to probe from the host ``node_id`` to the other hosts, for each transport that the cluster
+    uses.
+    """
     clear = transports.clear
     by_transport: dict[NetworkTransport, list[NetworkEntry]] = {}
     for network in state.networks.values():
@@ -72,6 +75,9 @@ def host_paths(
 
 
 def _needed_mtu(networks: Iterable[NetworkEntry], room_bytes: int) -> int:
+    """Returns the largest MTU of the networks, but at most ``room_bytes``, which is also the result without
+    networks.
+    """
     return min(max((network.mtu for network in networks), default=room_bytes), room_bytes)
 
 
@@ -80,7 +86,7 @@ def _local(network: NetworkEntry) -> LocalNetwork:
 
 
 def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[str, Echo]]]) -> ProbeResult:
-    """Combines the answers of one host on all transports."""
+    """Returns the result for one host, combined from its answers to pings on all transports."""
     probes, rtts_s, errors = [], [], {}
     for paths, answers in echoes:
         if node_id not in paths.addrs:
@@ -99,7 +105,9 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
 
 
 def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedPaths:
-    """Packs the results for the leader, without those of hosts that have left or have no mesh index."""
+    """Returns the probes' results in the compact form that is sent to the leader, with one byte for each host.
+    Hosts that have left or have no mesh index are omitted.
+    """
     to = bytearray(max((node.mesh_index for node in state.nodes.values()), default=0) + 1)
     kinds: dict[PathKind, int] = {}
     for result in results:
@@ -110,7 +118,9 @@ def probed_paths(results: Iterable[ProbeResult], state: OverlayState) -> ProbedP
 
 
 def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[Finding]:
-    """Names what makes this host's probes fail, other than a firewall."""
+    """Returns a finding for each cause on this host that makes probes fail: a full conntrack table, or an address
+    that two machines have.
+    """
     texts = [f"{host.conntrack}: {host.conntrack.remedy}"] if host.conntrack.is_full else []
     if host.rival_mac:
         texts.append(f"the machine with the MAC address {host.rival_mac} has this host's address too")
@@ -122,7 +132,9 @@ def host_findings(host: HostNetwork, state: OverlayState, node_id: str) -> list[
 
 
 def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Mapping[str, int]]]) -> ProbeResult:
-    """Adds the largest packets that came back, which are given by address."""
+    """Returns a host's probe result with the measured path MTU added for each transport that works. ``measured``
+    has, for each transport, the largest packet that came back from each address.
+    """
     node_id = result.node_id
     sizes = {
         paths.names[node_id]: TransportProbe(paths.names[node_id], True, paths.mtu, passing[addr])
@@ -136,7 +148,9 @@ def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Map
 def mtu_findings(
     measured: Sequence[tuple[TransportPaths, Mapping[str, int]]], state: OverlayState
 ) -> list[Finding]:
-    """Names the hosts that full-size packets do not reach, and the setting that suits all of them."""
+    """Returns findings for the paths that drop full-size packets. Each names the hosts concerned, and the value of
+    the setting ``mtu`` that suits all paths.
+    """
     narrow: dict[tuple[str, int, int], list[str]] = {}
     settings = []
     for paths, passing in measured:
@@ -162,7 +176,7 @@ def _hostnames(node_ids: Iterable[str], state: OverlayState) -> str:
 
 
 def oversized(networks: Iterable[LocalNetwork], underlay: Underlay, transports: Transports) -> Iterator[Finding]:
-    """Names the networks whose containers send larger packets than can leave this host."""
+    """Yields a finding for each network whose MTU is larger than its transport can carry from this host."""
     for network in networks:
         if network.transport is NetworkTransport.ENCRYPTED and transports.encrypted is None:
             continue  # the pass over the networks reports that

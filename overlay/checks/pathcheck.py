@@ -16,17 +16,21 @@ from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 log = get_logger("overlay")
 
-#: Containers that one host asks during ``network check``. A hundred hosts with fifty networks together ask each
-#: container many times, within a second.
+#: The most containers that one host probes during ``network check``. With that limit, a hundred hosts with fifty
+#: networks together still probe each container many times, within a second.
 MAX_ASKED = 2000
-#: Containers that it asks in its regular probes.
+#: The most containers that one host probes in each of its regular rounds.
 MAX_WATCHED = 200
 TIMEOUT_S = 1.5
 
 
 class PathCheck:
-    """``state`` returns the newest desired state, ``attached`` the networks that this host is attached to. ``put``
-    sends questions, waits for so many seconds, and returns those that were answered."""
+    """Probes containers on other hosts with ARP requests, over the networks that they share with this host's
+    containers.
+
+    ``state`` returns the newest desired state, and ``attached`` the networks that this host is attached to.
+    ``put`` sends the requests, waits for the given seconds, and returns the requests that were answered.
+    """
 
     def __init__(
         self,
@@ -49,20 +53,25 @@ class PathCheck:
         self._lost: set[UnreachableContainer] = set()
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address."""
+        """Uses this host's new data-path address for later probes."""
         self._underlay_addr = underlay_addr
 
     async def check(
         self, hosts: Collection[str], networks: Collection[str] = ()
     ) -> tuple[int, tuple[UnreachableContainer, ...]]:
-        """Asks containers on ``hosts`` (node ids). Returns how many were asked, and which did not answer.
-        ``networks`` are the ids of the networks to check; empty for all. Raises OverlayError."""
+        """Probes containers on ``hosts`` (node IDs). Returns how many were probed, and which did not answer.
+
+        ``networks`` are the IDs of the networks to check; empty means all. Raises OverlayError.
+        """
         wanted = [n for n in self._attached() if not networks or n.network_id in networks]
         return await self._ask(wanted, hosts, MAX_ASKED, own=True)
 
     async def watch(self, hosts: Collection[str]) -> None:
-        """Asks some of the services' tasks, and reports silent ones in log and metrics. Users' own containers are
-        left out: they may be stopped, which only their host knows."""
+        """Probes a sample of the services' tasks on ``hosts`` once, and reports the tasks that do not answer in
+        the log and the metrics.
+
+        Standalone containers are left out: they may be stopped, which only their host knows.
+        """
         try:
             asked, silent = await self._ask(self._attached(), hosts, MAX_WATCHED, own=False)
         except OverlayError as exc:
@@ -83,6 +92,7 @@ class PathCheck:
     async def _ask(
         self, networks: Iterable[LocalNetwork], hosts: Collection[str], limit: int, *, own: bool
     ) -> tuple[int, tuple[UnreachableContainer, ...]]:
+        """Probes at most ``limit`` containers, and returns how many were probed and which did not answer."""
         state = self._state()
         if state is None or not hosts:
             return 0, ()

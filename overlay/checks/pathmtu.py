@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from pyswarm.overlay.linux.ping import SMALL_BYTES, Request, ping_sizes
 from pyswarm.overlay.types.echo import Echo
 
-#: Three rounds then find any size up to 1500, and four any up to 9000.
+#: The sizes that are tried in one round. Three rounds then find any size up to 1500, and four any up to 9000.
 _STEPS = 12
 _MIN_TIMEOUT_S, _MAX_TIMEOUT_S = 0.45, 1.2
 
@@ -17,8 +17,9 @@ Send = Callable[[Collection[Request], str, float], Mapping[Request, Echo]]
 
 
 def path_mtus(addrs: Collection[str], device: str, full_bytes: int, send: Send = ping_sizes) -> dict[str, int]:
-    """Returns the largest packet up to ``full_bytes`` that comes back from each address. Those that answer no
-    packet at all are left out. Raises OverlayError."""
+    """Measures the path MTU to each address with pings: the largest packet, up to ``full_bytes``, that is
+    answered. Addresses that answer no packet at all are left out. Raises OverlayError.
+    """
     echoes = send({(addr, size) for addr in addrs for size in (SMALL_BYTES, full_bytes)}, device, _MAX_TIMEOUT_S)
     passes = _largest(echoes, {})
     lost = dict.fromkeys(passes, full_bytes)
@@ -35,11 +36,15 @@ def path_mtus(addrs: Collection[str], device: str, full_bytes: int, send: Send =
 
 
 def _between(passes_bytes: int, lost_bytes: int) -> range:
+    """Returns evenly spaced packet sizes between a size that passes and a size that is lost."""
     step_bytes = -((passes_bytes - lost_bytes) // _STEPS)
     return range(passes_bytes + step_bytes, lost_bytes, step_bytes)
 
 
 def _largest(echoes: Mapping[Request, Echo], known: Mapping[str, int]) -> dict[str, int]:
+    """Returns the largest answered packet size of each address, from ``echoes`` and the ``known`` sizes
+    together.
+    """
     largest = dict(known)
     for (addr, size), echo in echoes.items():
         if not echo.error:

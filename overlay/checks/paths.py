@@ -19,7 +19,7 @@ from pyswarm.overlay.types.network import ArpRequest, LocalNetwork
 
 
 class ContainerPath(msgspec.Struct, frozen=True):
-    """The path to one container of another host, on one network."""
+    """A container on another host that can be probed on one network, with the ARP request that probes it."""
 
     request: ArpRequest
     network: LocalNetwork
@@ -34,8 +34,11 @@ def paths(
     hosts: Collection[str],
     transports: Transports,
 ) -> list[ContainerPath]:
-    """Returns all paths from this host to ready containers on ``hosts`` (node ids). A network without a container
-    of this host has none: nobody here needs them, and the other side would not know where to send the answer."""
+    """Returns a probe for each ready container on ``hosts`` (node IDs), on each of the networks.
+
+    A network without a ready container on this host is skipped: nothing here uses it, and the other host would not
+    know where to send the answer.
+    """
     by_network: dict[str, list[EndpointEntry]] = {}
     for endpoint in state.endpoints.values():
         by_network.setdefault(endpoint.network_id, []).append(endpoint)
@@ -58,8 +61,9 @@ def paths(
 
 
 def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) -> list[ContainerPath]:
-    """Returns at most ``limit`` of them: one for each network and host first, then a second one, and so on. The
-    choice is random, so that all hosts together ask most containers."""
+    """Returns a random sample of at most ``limit`` paths, spread evenly: first one path for each pair of network
+    and host, then a second, and so on. The choice is random so that all hosts together probe most containers.
+    """
     groups: dict[tuple[str, str], list[ContainerPath]] = {}
     for path in found:
         groups.setdefault((path.network.network_id, path.endpoint.node_id), []).append(path)
@@ -74,8 +78,9 @@ def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) ->
 def unanswered(
     asked: Iterable[ContainerPath], answered: Collection[ArpRequest], state: OverlayState
 ) -> Iterator[UnreachableContainer]:
-    """Returns who gave no answer, except those that have moved or ended by now according to ``state``, which is
-    newer than the question."""
+    """Yields the probed containers that did not answer. ``state`` is newer than the probes, and containers that
+    have moved or are no longer ready in it are left out.
+    """
     for path in asked:
         known = path.endpoint
         now = state.endpoints.get((known.network_id, known.endpoint_id))

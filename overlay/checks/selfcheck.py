@@ -31,9 +31,10 @@ from pyswarm.overlay.types.findings import FAILED
 
 log = get_logger("overlay")
 
-#: Between probes of all other hosts. With one packet for each, a hundred hosts send three packets a second each.
+#: The interval between probes of all other hosts. With one packet for each host, every host of a hundred sends
+#: three packets a second.
 PROBE_S = 30.0
-#: Random part of the interval, so that hosts do not all probe at the same moment.
+#: The random part of the interval, so that hosts do not all probe at the same moment.
 JITTER = 0.2
 MAX_FINDINGS = 100
 
@@ -41,10 +42,14 @@ PartCheck = Callable[[], Awaitable[tuple[int, list[Finding]]]]
 
 
 class SelfCheck:
-    """``check_networks`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so
-    for another part, and returns how much was compared and what cannot be repaired. ``state`` returns the newest
-    desired state, ``idle`` the addresses of this host's containers that do not run, and ``pids`` a process of each
-    one that does, by the id of its task."""
+    """Checks this host's data plane: it probes other hosts regularly, and runs the full check for ``network
+    check``.
+
+    ``check_networks`` compares and repairs networks and published ports. Each of ``check_other_parts`` does so for
+    another part of the overlay, and returns how much was compared and what cannot be repaired. ``state`` returns
+    the newest desired state, and ``idle`` the addresses of this host's containers that do not run. ``pids``
+    returns a process of each running container, by the ID of its task.
+    """
 
     def __init__(
         self,
@@ -79,13 +84,15 @@ class SelfCheck:
         self._conflicts = HostNetwork()
 
     async def run(self) -> None:
-        """Probes the other hosts regularly, until cancelled."""
+        """Probes the other hosts and a sample of their tasks regularly, until it is cancelled."""
         while True:
             await self._clock.sleep(PROBE_S * random.uniform(1 - JITTER, 1 + JITTER))  # noqa: S311
             await self._paths.watch(_reachable(await self.probe()))
 
     async def probe(self) -> tuple[ProbeResult, ...]:
-        """Sends a packet to each other host through the tunnel, and returns which of them answered."""
+        """Pings each other host through the tunnels, records the outcome in the log and the metrics, and returns
+        the result for each host.
+        """
         state = self._state()
         if state is None:
             return ()
@@ -97,7 +104,7 @@ class SelfCheck:
         return reached
 
     def last_paths(self) -> ProbedPaths:
-        """Returns what the last probes have found, and how full the connection tracking table is now."""
+        """Returns the results of the last probes of other hosts, and how full the conntrack table is now."""
         paths = probed_paths(self._last_probes, self._state() or OverlayState())
         return msgspec.structs.replace(paths, host=self._host_network())
 
@@ -105,6 +112,8 @@ class SelfCheck:
         return msgspec.structs.replace(self._conflicts, conntrack=conntrack_usage())
 
     def _tell(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
+        """Logs the hosts that have stopped or resumed answering, and updates the metrics of the probes."""
+
         def name(node_id: str) -> str:
             return state.nodes[node_id].hostname if node_id in state.nodes else node_id
 
@@ -120,9 +129,12 @@ class SelfCheck:
         self._metrics.unreachable.set(len(lost))
 
     async def check(self, networks: Iterable[str] = ()) -> NodeReport:
-        """Compares and repairs everything, checks whether the repairs lasted, and probes the other hosts and
-        containers there. ``networks`` are the ids of the networks to report on, beside what serves all; empty for
-        all."""
+        """Compares and repairs the whole data plane, checks that the repairs lasted, probes other hosts, their
+        containers and DNS, and returns the report.
+
+        ``networks`` are the IDs of the networks to report on; empty means all. Findings that belong to no single
+        network are always reported.
+        """
         networks = tuple(networks)
         probing = asyncio.ensure_future(self.probe())
         try:
@@ -160,14 +172,18 @@ class SelfCheck:
     async def _ask_containers(
         self, reached: Iterable[ProbeResult], networks: tuple[str, ...]
     ) -> tuple[int, tuple[UnreachableContainer, ...], list[Finding]]:
-        """Asks containers on the hosts that answered; the others are reported already."""
+        """Probes containers on the hosts that answered a ping. Returns how many were probed, which did not answer,
+        and a finding if probing failed. The other hosts are reported as unreachable already.
+        """
         try:
             return *await self._paths.check(_reachable(reached), networks), []
         except OverlayError as exc:
             return 0, (), [Finding("path", FAILED, str(exc), repaired=False)]
 
     def _network_names(self, ids: Iterable[str]) -> set[str] | None:
-        """Returns the names of the networks to report on; None for all."""
+        """Returns the names of the networks with these IDs, plus the empty name, which findings without a network
+        have. Returns None, meaning all networks, if no ID is given.
+        """
         wanted = set(ids)
         if not wanted:
             return None
@@ -175,7 +191,9 @@ class SelfCheck:
         return {"", *(known[network_id].name for network_id in wanted if network_id in known)}
 
     async def _names(self, networks: tuple[str, ...]) -> list[Finding]:
-        """Checks the resolver itself, and then whether the containers on ``networks`` (all if empty) reach it."""
+        """Checks that the DNS resolver answers, and that this host's tasks on ``networks`` (all if empty) can
+        reach it. Returns a finding for each failure.
+        """
         state = self._state()
         if state is None or not state.networks:
             return []  # without a network there are no names
@@ -191,7 +209,9 @@ class SelfCheck:
 
 
 def _running_containers(state: OverlayState, pids: Mapping[str, int]) -> list[RunningContainer]:
-    """Returns the tasks that run on this host. Users' own containers may have other name servers."""
+    """Returns the name, process and networks of each service task that runs on this host. Standalone containers
+    are left out, as they may use other name servers.
+    """
     networks: dict[tuple[str, int], set[str]] = {}
     for endpoint in state.endpoints.values():
         if endpoint.service_name and (pid := pids.get(endpoint.endpoint_id)):
@@ -200,4 +220,5 @@ def _running_containers(state: OverlayState, pids: Mapping[str, int]) -> list[Ru
 
 
 def _reachable(reached: Iterable[ProbeResult]) -> frozenset[str]:
+    """Returns the IDs of the nodes whose probes succeeded."""
     return frozenset(way.node_id for way in reached if way.ok)

@@ -1,2 +1,3 @@
-"""Remembers the engine's iptables rules, which it makes only when it starts, and puts them back when they are
-removed."""
+"""Remembers the engine's iptables rules, and restores them when somebody removes them. The engine itself makes its
+chains only when it starts.
+"""

@@ -1,8 +1,10 @@
-"""Finds the copies of the engine's iptables rules that come with a ruleset saved by ``nft list ruleset``. Pure.
+"""Finds the stale copies of the engine's iptables rules that come with a ruleset saved by ``nft list ruleset``.
+Pure.
 
-nft prints these rules in its own language and loads them as its own, which iptables cannot read. It then neither
-lists nor finds any rule of their chains. Besides, the copies name the containers of another day. The
-same tables may have rules of the host's owner, so copies are told from those as the originals are.
+nft prints these rules in its own language and loads them as native rules, which iptables cannot read. iptables
+then neither lists nor finds any rule of their chains. Besides, the copies refer to containers that may be gone.
+The same tables may have rules of the host's owner, so each rule is translated back to iptables' syntax, and
+recognized in the same way as the engine's originals.
 """
 
 import re
@@ -18,22 +20,29 @@ Listing = Sequence[Mapping[str, Any]]
 
 FAMILIES, TABLES = ("ip", "ip6"), ("filter", "nat", "raw")
 _OURS: Final = frozenset({*RULES, f"-i {ENCRYPTED_DEVICE} -j ACCEPT", f"-o {ENCRYPTED_DEVICE} -j ACCEPT"})
-#: iptables makes these parts with extensions of its own, which are listed without their content.
+#: Matches the parts that only a copy can show. iptables makes these parts with extensions of its own, which nft
+#: lists without their content.
 _ONLY_OF_NFT: Final = re.compile("-m (conntrack|addrtype|connmark)|-j (MASQUERADE|SNAT|DNAT)")
 _ORIGINAL_TO_HOST: Final = f"? -j {plan.ENGINE_CHAIN}"
-#: As iptables-save prints them.
+#: The order in which iptables-save prints the matches of a rule.
 _ORDER: Final = ("-s", "-d", "-i", "-o", "-p", "-m", "?")
 _FLAGS: Final = {"saddr": "-s", "daddr": "-d", "iifname": "-i", "oifname": "-o"}
 
 
 def has_copies(listing: Listing) -> bool:
-    """Whether a listing has the copy of a rule that every engine makes."""
+    """Returns whether an nftables listing has a native copy of the jump to the chain DOCKER that every engine
+    makes.
+    """
     return any(as_iptables(entry["rule"]["expr"]) == plan.TO_HOST for entry in listing if "rule" in entry)
 
 
 def removal(family: str, listing: Listing) -> list[str]:
-    """Returns the commands that remove the copies, and the mesh's rules among them, from the listing of a family's
-    `TABLES`. If an engine has started over the copies, its chains and its originals stay."""
+    """Returns the nft commands that delete the copies of the engine's and the routing mesh's rules, and the
+    engine's chains.
+
+    ``listing`` has the `TABLES` of one family. If an engine has started since the copies were loaded, its chains
+    and its original rules stay.
+    """
     found = _not_of_owner(listing)
     # iptables can read this jump, and without it the owner's rules would not apply.
     gone = [(rule, text) for rule, text in found if text != f"-j {plan.USER_CHAIN}"]
@@ -45,12 +54,16 @@ def removal(family: str, listing: Listing) -> list[str]:
 
 
 def engines_and_ours(listing: Listing) -> set[int]:
-    """Returns the handles of the engine's rules and the mesh's in the listing of one table."""
+    """Returns the handles of the rules that the engine or the routing mesh has made, in the listing of one
+    table.
+    """
     return {rule["handle"] for rule, _ in _not_of_owner(listing)}
 
 
 def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
-    """Returns the engine's rules and the mesh's, each with its text."""
+    """Returns the rules in a listing that the engine or the routing mesh has made, each with its text in iptables'
+    syntax.
+    """
     listed = [(entry["rule"], as_iptables(entry["rule"]["expr"])) for entry in listing if "rule" in entry]
     rules: dict[str, dict[str, list[str]]] = {}
     for rule, text in listed:
@@ -64,7 +77,9 @@ def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
 
 
 def _beside_originals(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
-    """Returns those of the engine's rules that iptables cannot have made, and the older of equal ones."""
+    """Returns the copies among ``rules``, where copies and the engine's original rules are mixed. A rule is a copy
+    if iptables cannot have made it, or if an equal rule is newer.
+    """
     by_age = sorted(rules, key=lambda each: each[0]["handle"])
     newest = {(rule["table"], rule["chain"], text): rule["handle"] for rule, text in by_age}
     return [
@@ -76,8 +91,10 @@ def _beside_originals(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
 
 
 def as_iptables(statements: Sequence[Any]) -> str:
-    """Returns a rule as iptables-save would print it, as far as the engine's rules in shared chains need it. Any
-    other part is a question mark."""
+    """Translates an nftables rule from JSON to the text that iptables-save would print.
+
+    Only the parts that the engine uses in built-in chains are translated. Any other part becomes a question mark.
+    """
     matches, target = [], []
     for statement in statements:
         match statement:
@@ -100,6 +117,7 @@ def as_iptables(statements: Sequence[Any]) -> str:
 
 
 def _match(left: Any, right: Any) -> str:
+    """Translates one nftables match to iptables' syntax, or to a question mark if it is unknown."""
     match left, right:
         case {"meta": {"key": "iifname" | "oifname" as key}}, str():
             return f"{_FLAGS[key]} {right}"

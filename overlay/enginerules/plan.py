@@ -1,12 +1,12 @@
-"""Finds out which iptables rules are the engine's and which of them were removed from outside, and writes the
-commands that put them back. Pure.
+"""Decides which iptables rules are the engine's and which of them somebody else has removed, and writes the
+commands that restore them. Pure.
 
-The engine makes its chains when it starts, and relies on them from then on. Which chains these are, and what is in
-them, differs between its versions. So what is put back is what was there while nothing was missing; for rules that
-were never seen, there is `unseen`.
-
-The engine also removes rules itself, with containers and networks. So a removed rule is missing only if what it
-refers to still exists: the devices and subnets of the host, the addresses and published ports of containers.
+- The engine makes its chains when it starts, and they differ between its versions. So the rules to restore are
+  those that were seen while nothing was missing. `rebuild` makes rules that were never seen.
+- The engine removes rules itself, with containers and networks. So a removed rule counts as missing only if what
+  it refers to still exists: the host's devices and subnets, and the addresses and published ports of containers.
+- Only a removal on a large scale is undone (`is_damage`). A single missing rule is the decision of the host's
+  owner.
 """
 
 import re
@@ -65,22 +65,27 @@ class EnginePort(msgspec.Struct, frozen=True):
 
 
 class EngineContainer(msgspec.Struct, frozen=True):
-    """A running container."""
+    """A running container, with the addresses and ports to which the engine's iptables rules can refer."""
 
     addrs: frozenset[str]
     ports: frozenset[EnginePort] = frozenset()
 
 
 class EngineHost(msgspec.Struct, frozen=True):
-    """What the engine's rules can refer to: each device of the host with its subnets, and the containers."""
+    """Everything on this host that the engine's rules can refer to: each device with its subnets, and the running
+    containers.
+    """
 
     devices: Mapping[str, Collection[str]]
     containers: Sequence[EngineContainer]
 
 
 class Correction(msgspec.Struct, frozen=True):
-    """What was put back wrongly, as input for ``iptables-restore --noflush``, and the rules that published ports
-    lack."""
+    """The changes that restored rules still need after containers have started or ended.
+
+    ``surplus`` is input for ``iptables-restore --noflush`` that deletes the rules that are no longer wanted.
+    ``ports`` has the rules that published ports lack.
+    """
 
     surplus: str = ""
     ports: Rules = {}
@@ -102,9 +107,12 @@ def parse(saved: str) -> Rules:
 
 
 def engines(rules: Rules) -> Rules:
-    """Returns the rules that are the engine's, and its chains, also empty ones. A jump to one of them counts once:
-    the engine renews its jump to DOCKER-USER with each network, and `linux.iptables` may have added one meanwhile,
-    and removes the second again."""
+    """Returns the given tables and chains with only the rules that the engine has made. Chains that become empty
+    are kept.
+
+    A repeated jump to one of the engine's chains counts once. The engine renews its jump to DOCKER-USER with each
+    network, and `overlay.mesh.iptables` may have added another meanwhile, which it removes again.
+    """
     own = [
         rule
         for chains in rules.values()
@@ -130,8 +138,11 @@ def engines(rules: Rules) -> Rules:
 
 
 def lost(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
-    """Returns which of the engine's ``known`` rules are gone, chains first; with ``host``, only those that
-    should still be there."""
+    """Returns the engine's rules that are in ``known`` but not in ``seen``. A missing chain of the engine is
+    included even if it has no missing rule.
+
+    With ``host``, rules that refer to a device, address or port that no longer exists are left out.
+    """
     gone: dict[str, dict[str, tuple[str, ...]]] = {}
     for table, chains in engines(known).items():
         there = seen.get(table, {})
@@ -151,7 +162,7 @@ def lost(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
 
 
 def lost_chains(missing: Rules, seen: Rules) -> list[str]:
-    """Returns the engine's chains that are missing."""
+    """Returns the names of the engine's chains that are listed in ``missing`` and do not exist in ``seen``."""
     return [
         name
         for table, chains in missing.items()
@@ -161,14 +172,17 @@ def lost_chains(missing: Rules, seen: Rules) -> list[str]:
 
 
 def _is_dockers(chain: str) -> bool:
-    """Whether the engine makes the chain, whoever fills it."""
+    """Returns whether the engine creates this chain. That includes DOCKER-USER, whose rules are the admin's."""
     return chain == USER_CHAIN or chain in ENGINE_CHAINS
 
 
 def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None = None) -> bool:
-    """Whether rules were removed from outside on a large scale: a chain is gone, or a jump to one of the engine's,
-    or all of its rules in one chain or for one device. A single missing rule is the owner's decision, and rules of
-    a container end with it."""
+    """Returns whether the ``missing`` rules amount to a removal on a large scale, as by a firewall reload.
+
+    That is so if a chain of the engine is gone, or an unconditional jump to such a chain, or all of the engine's
+    rules (at least two) in one chain or for one device. A single missing rule is the decision of the host's owner,
+    and a container's rules end with the container.
+    """
     if not missing or lost_chains(missing, seen):
         return bool(missing)
     for table, chains in engines(known).items():
@@ -189,7 +203,9 @@ def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None
 
 
 def is_right(rule: str, host: EngineHost) -> bool:
-    """Whether everything that a rule of the engine refers to exists."""
+    """Returns whether all devices, subnets, container addresses and ports that a rule of the engine refers to
+    still exist.
+    """
     if any(device != "lo" and device not in host.devices for device in _DEVICE.findall(rule)):
         return False
     leads, port = LEADS_TO.search(rule), PORT.search(rule)
@@ -214,11 +230,12 @@ def is_right(rule: str, host: EngineHost) -> bool:
 
 
 def _publishes(containers: Iterable[EngineContainer], port: re.Match[str]) -> bool:
+    """Returns whether any container publishes the host port that ``port`` has matched, as protocol and number."""
     return any((p.protocol, str(p.published)) == port.groups() for each in containers for p in each.ports)
 
 
 def _holds(containers: Iterable[EngineContainer], addr: str, port: re.Match[str] | None) -> bool:
-    """Whether a container has the address, and the port if there is one."""
+    """Returns whether a container has this address and, unless ``port`` is None, that container port too."""
     return any(
         addr in each.addrs
         and (port is None or any((p.protocol, str(p.number)) == port.groups() for p in each.ports))
@@ -233,11 +250,11 @@ def udp_ports(rules: Rules) -> frozenset[int]:
 
 
 def restoration(missing: Rules, known: Rules, seen: Rules) -> str:
-    """Returns the input for ``iptables-restore --noflush`` that puts back what is ``missing``: one transaction for
-    each table, which fails if somebody has just made one of the chains.
+    """Returns the input for ``iptables-restore --noflush`` that restores the ``missing`` chains and rules. It has
+    one transaction for each table, which fails if somebody has just made one of the chains.
 
-    In chains that others use too, each rule returns to its place among the present ones, the owner's included. If
-    none of its former neighbours is left it comes first, as when the engine starts.
+    Each rule returns to the place that it had in ``known`` among the present rules (``seen``), which include the
+    admin's. If none of its former neighbours is left, it comes first, as when the engine starts.
     """
     lines = []
     for table, chains in missing.items():
@@ -254,6 +271,9 @@ def restoration(missing: Rules, known: Rules, seen: Rules) -> str:
 
 
 def _position(rule: str, order: Sequence[str], now: Sequence[str]) -> int:
+    """Returns the index in the chain ``now`` at which a rule has to be inserted, to stand among its neighbours in
+    ``order``.
+    """
     at = order.index(rule)
     for before in reversed(order[:at]):
         if before in now:
@@ -262,7 +282,7 @@ def _position(rule: str, order: Sequence[str], now: Sequence[str]) -> int:
 
 
 def united(one: Rules, other: Rules) -> Rules:
-    """Returns the rules of both, each once."""
+    """Returns the union of two sets of rules, without duplicates."""
     return {
         table: {
             name: tuple(dict.fromkeys((*one.get(table, {}).get(name, ()), *other.get(table, {}).get(name, ()))))
@@ -273,8 +293,9 @@ def united(one: Rules, other: Rules) -> Rules:
 
 
 def removal(put_back: Rules, seen: Rules, host: EngineHost) -> str:
-    """Returns the input for ``iptables-restore --noflush`` that removes those rules that were ``put_back`` and
-    refer to something that is gone; empty when there are none."""
+    """Returns the input for ``iptables-restore --noflush`` that deletes the restored rules (``put_back``) whose
+    device, address or port no longer exists. The result is empty if there are no such rules.
+    """
     lines = []
     for table, chains in put_back.items():
         surplus = [

@@ -1,5 +1,6 @@
-"""Makes those of the engine's rules that were removed before this daemon had seen them: the least that the engine
-needs to work, and those for published ports. Pure."""
+"""Reconstructs the engine's iptables rules if they were removed before this daemon had seen them: the minimum that
+the engine needs to work, and the rules for published ports. Pure.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from ipaddress import IPv4Address, IPv4Network
@@ -20,8 +21,11 @@ from pyswarm.overlay.types.network import is_overlay_bridge
 
 
 def rudiments(version: str, seen: Rules, *, bridged: bool) -> Rules:
-    """Returns the missing ones of those rules without which an engine of this version cannot make a network or
-    publish a port. The jumps to its chains count only once it has a bridge (``bridged``)."""
+    """Returns the essential chains and rules that ``seen`` lacks: those without which an engine of this version
+    cannot create a network or publish a port.
+
+    If only rules are missing and no chain, they count only once the engine has a bridge (``bridged``).
+    """
     number = int(major) if (major := version.partition(".")[0]).isdigit() else 0
     isolation = {"DOCKER-ISOLATION-STAGE-1": (RETURN,), "DOCKER-ISOLATION-STAGE-2": (RETURN,)}
     chains: dict[str, tuple[str, ...]] = {"DOCKER": (), USER_CHAIN: (RETURN,)}
@@ -44,8 +48,11 @@ def rudiments(version: str, seen: Rules, *, bridged: bool) -> Rules:
 
 
 def port_rules(seen: Rules, host: EngineHost) -> Rules:
-    """Returns the rules for published ports that have none: their containers started just when the other rules
-    were removed, so that nobody has seen theirs. All versions of the engine write them alike."""
+    """Returns DNAT and ACCEPT rules for each published port of a container that has no DNAT rule in ``seen``.
+
+    Such a container started just when the rules were removed, so its rules were never seen. All versions of the
+    engine write them alike.
+    """
     nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
     led = {
         (*came.groups(), *leads.groups())
@@ -69,7 +76,9 @@ def port_rules(seen: Rules, host: EngineHost) -> Rules:
 
 
 def with_ports(seen: Rules, ports: Rules) -> Rules:
-    """Returns the order in which the engine has `port_rules` among the present rules."""
+    """Returns the chain DOCKER of each table with the new rules ``ports`` added where the engine would put them:
+    after the present rules in the table nat, and before them otherwise.
+    """
     order: dict[str, dict[str, list[str]]] = {}
     for table, chains in ports.items():
         there, new = list(seen.get(table, {}).get(ENGINE_CHAIN, ())), list(chains[ENGINE_CHAIN])
@@ -78,8 +87,9 @@ def with_ports(seen: Rules, ports: Rules) -> Rules:
 
 
 def _bridges_of(container: EngineContainer, devices: Mapping[str, Collection[str]]) -> Iterator[tuple[str, str]]:
-    """Returns the host's bridges that a container is on, with its address there. Bridges of the cluster's networks
-    are left out: the engine publishes nothing through them."""
+    """Yields each device of the host whose subnet has an address of the container, with that address. Bridges of
+    cluster networks are left out, as the engine publishes nothing through them.
+    """
     for device, subnets in devices.items():
         for addr in container.addrs:
             if not is_overlay_bridge(device) and any(IPv4Address(addr) in IPv4Network(s) for s in subnets):

@@ -1,10 +1,11 @@
-"""Moves the admin's rules out of a table that iptables cannot read, into a table of their own. Pure.
+"""Plans how to move the admin's rules out of a table that iptables cannot read, into a table of their own. Pure.
 
-The engine and the mesh need iptables, which refuses a table with rules that nft has loaded. There is no
-translation back, so the rules move as nft prints them. Their chains keep their hooks and policies.
+The engine and the routing mesh need iptables, which refuses a table with rules that nft has loaded. Such rules
+cannot be translated back, so they are moved as nft prints them. Their chains keep their hooks and policies.
 
-An accept in one table does not undo a drop in another. So where the admin's rules accept a forwarded packet they
-mark it, and a rule in their former place accepts the mark. The policy of FORWARD stays: the engine relies on it.
+An accept in one table does not undo a drop in another table. So where the admin's rules accept a forwarded packet,
+they also mark it, and a rule in their former place accepts the mark. The policy of FORWARD stays, as the engine
+relies on it.
 """
 
 import re
@@ -20,7 +21,8 @@ _FORWARD: Final = "FORWARD"
 _BUILT_IN: Final = frozenset({"PREROUTING", "INPUT", _FORWARD, "OUTPUT", "POSTROUTING"})
 _BEFORE_FORWARD: Final = "type filter hook forward priority -1; policy accept;"
 _MARKS: Final = {_FORWARD: 0x0200_0000, plan.USER_CHAIN: 0x0100_0000}
-#: What the engine and the mesh accept before the admin's own rules in FORWARD.
+#: Rules for the packets of containers that the engine and the routing mesh accept before the admin's rules in
+#: FORWARD are reached.
 _OF_CONTAINERS: Final = (
     *(f'iifname "{prefix}*" accept' for prefix in CONTAINER_BRIDGES),
     *(f'oifname "{prefix}*" ct state established,related accept' for prefix in CONTAINER_BRIDGES),
@@ -35,7 +37,9 @@ _QUOTED: Final = re.compile(r'"[^"]*"')
 
 
 class ListedTable(NamedTuple):
-    """``text`` is its listing with handles, and ``listing`` the same in JSON."""
+    """An nftables table as nft lists it. ``text`` is the listing with handles, and ``listing`` is the same in
+    JSON.
+    """
 
     family: str
     name: str
@@ -44,21 +48,26 @@ class ListedTable(NamedTuple):
 
 
 def is_misread(listing: copies.Listing) -> bool:
-    """Whether a rule has a set, as nft makes of a list of ports. iptables 1.8.9 shows such a rule without it."""
+    """Returns whether any rule in the listing matches against a set, such as a list of ports. iptables 1.8.9
+    misreads such a rule, and shows it without that match.
+    """
     statements = (each for entry in listing if "rule" in entry for each in entry["rule"]["expr"])
     values = (each["match"]["right"] for each in statements if isinstance(each, dict) and "match" in each)
     return any("set" in value if isinstance(value, dict) else str(value).startswith("@") for value in values)
 
 
 def new_name(table: ListedTable, present: Collection[tuple[str, str]]) -> str:
-    """Returns a name that is not among the families and names of the ``present`` tables."""
+    """Returns an unused name for the table that takes the moved rules, such as ``saved_filter`` or
+    ``saved_filter2``. ``present`` has the family and name of each existing table.
+    """
     names = (f"saved_{table.name}{'' if number == 1 else number}" for number in count(1))
     return next(name for name in names if (table.family, name) not in present)
 
 
 def relocation(table: ListedTable, target: str) -> str:
-    """Returns the commands that move the rules to the table ``target``. Raises OverlayError for a rule that nft
-    cannot print."""
+    """Returns the nft commands that move the admin's rules, chains and sets from ``table`` to a new table named
+    ``target``. Raises OverlayError for a rule that nft cannot print.
+    """
     old, new = f"{table.family} {table.name}", f"{table.family} {target}"
     objects = _OBJECT.findall(table.text)
     others = [(kind, name, body) for kind, name, body in objects if kind != "chain"]
@@ -84,10 +93,13 @@ def relocation(table: ListedTable, target: str) -> str:
 
 
 def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, dict[int, str]]:
-    """Returns the rules of each chain that move, by their handles."""
+    """Returns the admin's rules that have to move to the new table, by chain and then by handle. Raises
+    OverlayError for a rule that nft cannot print.
+    """
     own_chains = chains.keys() - _BUILT_IN - {plan.USER_CHAIN}
     staying = copies.engines_and_ours(table.listing)
-    # These were made by iptables since, and so may be the engine's. It has none in INPUT and OUTPUT of filter.
+    # Rules that iptables has made in these chains stay, as they may be the engine's. The engine has no rules in
+    # INPUT and OUTPUT of the table filter.
     shared = {_FORWARD, plan.USER_CHAIN} if table.name == "filter" else _BUILT_IN
     of_iptables = {
         rule["handle"]
@@ -108,6 +120,7 @@ def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, di
 
 
 def _reached(start: str, chains: Mapping[str, Mapping[int, str]]) -> Iterator[str]:
+    """Yields the name ``start`` and the names of all ``chains`` that can be reached from that chain by jumps."""
     if start in chains:
         yield start
         for name in {name for rule in chains[start].values() for name in _JUMP.findall(_QUOTED.sub("", rule))}:
@@ -115,14 +128,21 @@ def _reached(start: str, chains: Mapping[str, Mapping[int, str]]) -> Iterator[st
 
 
 def _declaration(name: str, body: str) -> str:
+    """Returns the hook declaration that a chain gets in the new table, or an empty string if the chain has no
+    hook.
+    """
     if (hook := _HOOK.search(body)) is None:
         return ""
     return f" {{ {_BEFORE_FORWARD if name == _FORWARD else hook[1]} }}"
 
 
 def _marking(rule: str, mark: int | None) -> str:
+    """Returns the rule changed so that it sets ``mark`` on the packets that it accepts. Without a mark, the rule
+    is unchanged.
+    """
     return rule if mark is None else _ACCEPT.sub(rf"meta mark set meta mark | {mark:#x} \g<0>", rule)
 
 
 def _is_marked(mark: int) -> str:
+    """Returns the nft expression that matches packets with this mark."""
     return f"meta mark & {mark:#010x} == {mark:#010x}"

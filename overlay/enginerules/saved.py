@@ -1,5 +1,8 @@
-"""Removes the copies of the engine's rules that a saved ruleset has brought (see `copies`), and moves the
-admin's rules where they keep iptables from reading a table (see `relocation`). Blocking."""
+"""Makes iptables work again after a saved nftables ruleset was loaded. Blocking.
+
+It removes the copies of the engine's rules that the ruleset has brought (see `copies`), and moves the admin's
+rules to another table if they keep iptables from reading a table (see `relocation`).
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,7 +21,9 @@ _PROGRAMS = {"ip": "iptables", "ip6": "ip6tables"}
 
 
 def readable_rules() -> Rules:
-    """Returns the host's iptables rules, after removing copies that hide them. Raises OverlayError."""
+    """Returns the host's iptables rules. If copies from a saved nftables ruleset keep iptables from reading the
+    engine's rules, removes those copies first. Raises OverlayError.
+    """
     if (rules := _with_originals()) is not None:
         return rules
     remove_copies()
@@ -26,21 +31,28 @@ def readable_rules() -> Rules:
 
 
 def remove_copies() -> None:
-    """Cleans up after a saved ruleset, if one has brought copies. Raises OverlayError."""
+    """Removes the copies of the engine's rules that a saved nftables ruleset has brought, if they keep iptables
+    from reading the engine's rules. In that case it also moves the admin's unreadable rules to another table.
+    Raises OverlayError.
+    """
     with Nft() as nft:
         if copies.has_copies(_listed(nft, "list chain ip nat PREROUTING")) and _with_originals() is None:
             _clean(nft, copies.FAMILIES)
 
 
 def make_readable() -> None:
-    """Does the same for every table that iptables cannot read, wherever its rules came from. Raises
-    OverlayError."""
+    """Makes the tables filter, nat and raw readable for iptables: removes copies of the engine's rules, and moves
+    the admin's native nftables rules to other tables. Raises OverlayError.
+    """
     remove_copies()
     with Nft() as nft:
         _clean(nft, [family for family in copies.FAMILIES if _unreadable(nft, family)])
 
 
 def _clean(nft: Nft, families: Sequence[str]) -> None:
+    """Deletes the copies of the engine's rules in these families, and then moves the admin's rules out of each
+    table that iptables still cannot read.
+    """
     commands = []
     for family in families:
         listing = [entry for table in copies.TABLES for entry in _listed(nft, f"list table {family} {table}")]
@@ -58,6 +70,7 @@ def _clean(nft: Nft, families: Sequence[str]) -> None:
 
 
 def _unreadable(nft: Nft, family: str) -> list[str]:
+    """Returns which of a family's tables filter, nat and raw iptables cannot read, or would misread."""
     return [
         table
         for table in copies.TABLES
@@ -67,7 +80,9 @@ def _unreadable(nft: Nft, family: str) -> list[str]:
 
 
 def _with_originals() -> Rules | None:
-    """Returns the host's rules if iptables can read the engine's."""
+    """Returns the host's iptables rules. Returns None if iptables fails, or does not show the engine's jump to
+    DOCKER in PREROUTING.
+    """
     with suppress(OverlayError):
         rules = plan.parse(saved_rules())
         if plan.TO_HOST in rules.get("nat", {}).get("PREROUTING", ()):
@@ -76,6 +91,7 @@ def _with_originals() -> Rules | None:
 
 
 def _listed(nft: Nft, command: str) -> list[dict[str, Any]]:
+    """Returns the JSON objects that an nft ``list`` command prints, or an empty list if the command fails."""
     with suppress(OverlayError):  # there is no such table or chain
         return nft.listing(command)
     return []

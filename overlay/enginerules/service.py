@@ -1,12 +1,12 @@
 """Restores the engine's iptables rules after a firewall was reloaded and has removed them.
 
-The rules are compared whenever the kernel reports a change to them, and regularly, as it reports nothing where
-iptables uses its legacy backend. While nothing is missing, the current rules are saved. What has been missing
-for a moment is put back: by then nobody is changing the rules any more, such as the engine itself, which makes
-them all again when firewalld asks for it.
-
-An engine that does not answer is left alone, as it makes its rules before it answers. After a restart it may make
-other rules than before, so they are saved again.
+- The rules are compared whenever the kernel reports a change to them. They are also compared regularly, as the
+  kernel reports nothing where iptables uses its legacy backend.
+- While nothing is missing, the current rules are remembered.
+- Rules are restored only after they have been missing for a moment. By then nobody is changing the rules any more,
+  such as the engine itself, which makes them all again when firewalld asks for it.
+- An engine that does not answer is left alone, as it makes its rules before it answers.
+- A restarted engine may make other rules than before, so its rules are remembered afresh.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -35,11 +35,11 @@ from pyswarm.overlay.types.network import EGRESS_DEVICE
 log = get_logger("overlay")
 T = TypeVar("T")
 
-#: Between two comparisons, while containers start and end.
+#: The pause between two comparisons. Without it, each container that starts or ends would cause several.
 CHECK_PAUSE_S = 0.5
-#: How long the same chains or rules are missing before they are put back. The engine removes chains only while it
-#: starts, when it does not answer; it also removes rules with a network, one by one, which takes a while on a busy
-#: host.
+#: How long the same chains, or the same rules, must be missing before they are restored. The engine removes chains
+#: only while it starts, when it does not answer. It also removes rules with a network, one by one, which takes a
+#: while on a busy host.
 CHAINS_SETTLED_S, RULES_SETTLED_S = 0.4, 2.0
 #: After so many comparisons, `check` reports what is still missing.
 _CHECKS = 10
@@ -64,25 +64,31 @@ AskEngine = Callable[[], Awaitable[EngineView]]
 
 
 class DurationTracker(Generic[T]):
-    """Tells for how long the same has been found."""
+    """Measures for how long a repeated observation has had the same value. ``nothing`` is the value before the
+    first observation.
+    """
 
     def __init__(self, nothing: T) -> None:
         self._nothing = self._found = nothing
         self._since_s = 0.0
 
     def for_s(self, found: T, now_s: float) -> float:
-        """Takes what is found now, and returns for how many seconds it has been the same."""
+        """Records the value that is observed now, and returns for how many seconds it has been unchanged."""
         if found != self._found:
             self._found, self._since_s = found, now_s
         return now_s - self._since_s
 
     def forget(self) -> None:
-        """Starts over."""
+        """Resets the last observed value to ``nothing``."""
         self._found = self._nothing
 
 
 class EngineRules:
-    """``ask`` asks the engine, and raises when there is no answer. ``on_repaired`` receives what was put back."""
+    """Remembers the engine's iptables rules, and restores them when somebody else has removed them.
+
+    ``ask`` returns the engine's version and containers, and raises an error if the engine does not answer.
+    ``on_repaired`` is called with the findings about what was restored.
+    """
 
     def __init__(
         self,
@@ -98,30 +104,30 @@ class EngineRules:
         self._on_repaired = on_repaired
         self._thread = thread
         self._passes = PassLoop("engine-rules", self._pass, on_failure)
-        self._failures = 0  # in a row
+        self._failures = 0  # consecutive failures of a comparison
         self._engine: EngineProcess | None = None
         self._known: Rules | None = None  # all rules of the host, as of when the engine's were complete
         self._missing = DurationTracker[Rules]({})
-        self._put_back: Rules = {}  # and not found right since
+        self._put_back: Rules = {}  # restored rules that no review has confirmed yet
         self._correction = DurationTracker[plan.Correction](plan.Correction())
         self._udp_ports: frozenset[int] | None = None  # forwarded to containers at the last comparison
         self._review_at_s = 0.0
-        #: What cannot be put back, with the remedy; empty when nothing is wrong.
+        #: A message about rules that cannot be restored, with the remedy. It is empty when nothing is wrong.
         self._complaint = ""
 
     def start(self) -> None:
-        """Starts comparing."""
+        """Starts the loop that watches and restores the engine's rules, and schedules the first comparison."""
         self._thread.start()
         self._passes.start()
         self.resync()
 
     async def stop(self) -> None:
-        """Stops comparing; the rules stay."""
+        """Stops the loop. The engine's rules stay as they are."""
         await self._passes.stop()
         self._thread.stop()
 
     def resync(self) -> None:
-        """Has the rules compared soon."""
+        """Schedules a comparison of the host's iptables rules with the remembered rules."""
         self._passes.wake()
 
     async def _pass(self) -> None:
@@ -140,8 +146,9 @@ class EngineRules:
         await self._clock.sleep(CHECK_PAUSE_S)
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Compares the engine's rules with the remembered ones, and puts missing ones back. Returns how many rules
-        there are, and what cannot be put back."""
+        """Compares the engine's rules with the remembered rules and restores missing rules, in several attempts if
+        necessary. Returns how many rules the engine has, and a finding if some cannot be restored.
+        """
         trouble = ""
         for _ in range(_CHECKS):
             try:
@@ -160,8 +167,10 @@ class EngineRules:
         return held, [Finding("rule", FAILED, trouble, repaired=False)] if trouble else []
 
     async def reconcile(self) -> bool:
-        """Compares once, and puts back what has been missing for a moment. Returns False if another comparison is
-        due. Raises PyswarmError."""
+        """Compares the engine's rules with the remembered rules once, and restores those that have been missing
+        for a moment. Returns True if nothing is left to do, and False if another comparison is needed. Raises
+        PyswarmError.
+        """
         async with self._passes.turn:
             engine = await self._thread.run(lambda: engine_process(self._engine))
             if engine is None:
@@ -193,15 +202,21 @@ class EngineRules:
             return settled
 
     def _forget(self, engine: EngineProcess | None) -> None:
-        """Forgets the rules, so that those of ``engine`` are remembered."""
+        """Discards the remembered rules and pending repairs, and records ``engine`` as the process whose rules are
+        remembered from now on.
+        """
         self._engine, self._known, self._put_back = engine, None, {}
         self._missing.forget()
         self._correction.forget()
         self._complain("")
 
     async def _read(self) -> Rules:
-        """Returns the host's rules. When a UDP port begins to be forwarded, the flows that came to it before are
-        forgotten, so that their next packets are forwarded too. If that fails, the next look tries again."""
+        """Returns the host's iptables rules.
+
+        If they forward a UDP port that was not forwarded at the last call, it also deletes the conntrack entries
+        of earlier flows to that port, so that their next packets are forwarded too. If that fails, the next call
+        tries again.
+        """
         seen = await self._thread.run(readable_rules)
         before, now = self._udp_ports, plan.udp_ports(seen)
         if before is not None and (begun := now - before):
@@ -215,7 +230,9 @@ class EngineRules:
         return seen
 
     async def _settle(self, known: Rules, seen: Rules, missing: Rules) -> bool:
-        """Puts back what has been ``missing`` for a moment. Returns whether nothing is missing any more."""
+        """Restores the ``missing`` rules once they have been missing for long enough. Returns whether nothing is
+        missing any more; the present rules are then remembered.
+        """
         now_s = self._clock.monotonic()
         settled_s = CHAINS_SETTLED_S if plan.lost_chains(missing, seen) else RULES_SETTLED_S
         if self._missing.for_s(missing, now_s) < settled_s and missing:
@@ -232,13 +249,16 @@ class EngineRules:
         return True
 
     async def _review(self, seen: Rules, host: EngineHost) -> None:
-        """Corrects the restored rules. Containers that ended meanwhile lose theirs, which the engine had removed
-        and will not remove again. Containers that started meanwhile get theirs, which the engine had made, but
-        nobody has seen.
+        """Compares the restored rules with the running containers, and corrects them.
 
-        Rules and containers are not looked at in the same moment. So a correction has to be due for a while, or
-        a container that is just starting would get its rules twice, and the engine would later remove them once.
-        Reviews go on until one finds nothing to correct."""
+        The rules of containers that have ended meanwhile are deleted: the engine had removed them, and will not do
+        so again. Containers that have started meanwhile get their rules, which the engine had made, but this
+        daemon never saw.
+
+        Rules and containers are not read at the same moment. So a correction is applied only after it has been
+        needed for a while. Otherwise a container that is just starting would get its rules twice, and the engine
+        would later remove them only once. Reviews are repeated until nothing is left to correct.
+        """
         now_s = self._clock.monotonic()
         correction = plan.Correction(plan.removal(self._put_back, seen, host), rebuild.port_rules(seen, host))
         if correction == plan.Correction():
@@ -261,6 +281,7 @@ class EngineRules:
             self._tell(ports, seen)
 
     def _tell(self, missing: Rules, seen: Rules) -> None:
+        """Logs which chains and rules were restored, and passes that to ``on_repaired``."""
         found = []
         for table, chains in missing.items():
             gone, rules = len(plan.lost_chains({table: chains}, seen)), sum(len(kept) for kept in chains.values())
@@ -270,12 +291,17 @@ class EngineRules:
         self._on_repaired(found)
 
     def _complain(self, text: str) -> None:
+        """Stores the message that `check` reports about rules that cannot be restored, and logs it if it is new.
+        An empty text clears it.
+        """
         if text and text != self._complaint:
             log.warning("the engine's iptables rules cannot be restored", reason=text)
         self._complaint = text
 
 
 def _damage(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
-    """Returns what was removed from outside."""
+    """Returns the engine's rules that are in ``known`` but not in ``seen``, if their loss is large enough to be
+    undone (`plan.is_damage`). Otherwise the result is empty.
+    """
     missing = plan.lost(known, seen, host)
     return missing if plan.is_damage(missing, known, seen, host) else {}

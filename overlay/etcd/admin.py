@@ -1,4 +1,4 @@
-"""Manages etcd's members, users and roles, through the client. Only the leader does so."""
+"""Manages etcd's members, users and roles. Only the leader does so."""
 
 from collections.abc import Sequence
 
@@ -19,12 +19,12 @@ class ListedMember(msgspec.Struct, frozen=True):
 
 
 class MemberStatus(msgspec.Struct, frozen=True):
-    """What one member reports about itself."""
+    """The status that one etcd member reports about itself, such as its version, its leader and its errors."""
 
     member_id: int
     version: str
     leader_id: int
-    """0 while it knows no leader."""
+    """The member ID of etcd's leader; 0 while this member knows none."""
     applied_index: int
     db_size_bytes: int
     learner: bool
@@ -32,14 +32,17 @@ class MemberStatus(msgspec.Struct, frozen=True):
 
 
 class EtcdAdmin:
-    """Administration through ``client``; needs the root role once authentication is on."""
+    """Administers the members, alarms, users and roles of etcd through ``client``, which needs the root role once
+    authentication is on.
+    """
 
     def __init__(self, client: EtcdClient) -> None:
         self._client = client
 
     async def members(self) -> tuple[ListedMember, ...]:
-        """Returns all members, as known to the one that was asked: etcd 3.4 does not confirm this with the
-        others."""
+        """Returns all members of etcd. The list may be stale, as etcd 3.4 answers from one member without asking
+        the others.
+        """
         response = await self._client.call(
             lambda ln, t: ln.cluster.MemberList(rpc_pb2.MemberListRequest(), timeout=t)
         )
@@ -52,12 +55,12 @@ class EtcdAdmin:
         return int(response.member.ID)
 
     async def promote(self, member_id: int) -> None:
-        """Lets a learner vote. Refused until it has caught up."""
+        """Promotes a learner to a voting member. etcd refuses that until the learner has caught up."""
         request = rpc_pb2.MemberPromoteRequest(ID=member_id)
         await self._client.call(lambda ln, t: ln.cluster.MemberPromote(request, timeout=t))
 
     async def remove(self, member_id: int) -> None:
-        """Removes a member; one that is gone already is no error."""
+        """Removes a member from etcd. A member that is gone already is no error."""
         request = rpc_pb2.MemberRemoveRequest(ID=member_id)
         try:
             await self._client.call(lambda ln, t: ln.cluster.MemberRemove(request, timeout=t))
@@ -84,7 +87,7 @@ class EtcdAdmin:
         )
 
     async def clear_no_space(self) -> None:
-        """Clears every alarm about a used-up quota, whichever member raised it."""
+        """Clears every NOSPACE alarm, which a member raises when its disk quota is used up."""
         listing = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.GET)
         response = await self._client.call(lambda ln, t: ln.maintenance.Alarm(listing, timeout=t))
         for raised in response.alarms:
@@ -117,7 +120,9 @@ class EtcdAdmin:
         return frozenset(response.roles)
 
     async def add_user(self, user: str) -> None:
-        """Adds a user that is identified by its certificate alone; one that exists is no error."""
+        """Adds an etcd user without a password, who is identified by a certificate. A user that exists already is
+        no error.
+        """
         request = rpc_pb2.AuthUserAddRequest(name=user, options=auth_pb2.UserAddOptions(no_password=True))
         try:
             await self._client.call(lambda ln, t: ln.auth.UserAdd(request, timeout=t))
@@ -126,7 +131,7 @@ class EtcdAdmin:
                 raise
 
     async def delete_user(self, user: str) -> None:
-        """Removes a user; one that is gone already is no error."""
+        """Removes an etcd user. A user that is gone already is no error."""
         request = rpc_pb2.AuthUserDeleteRequest(name=user)
         try:
             await self._client.call(lambda ln, t: ln.auth.UserDelete(request, timeout=t))
@@ -145,7 +150,9 @@ class EtcdAdmin:
             await self._client.call(lambda ln, t, r=revoke: ln.auth.UserRevokeRole(r, timeout=t))  # type: ignore[misc]
 
     async def ensure_role(self, role: str, prefix: bytes, write: bool) -> None:
-        """Makes a role that may read, or read and write, everything under ``prefix``."""
+        """Creates a role unless it exists, and lets it read all keys under ``prefix``. With ``write``, the role
+        may write them too.
+        """
         try:
             add = rpc_pb2.AuthRoleAddRequest(name=role)
             await self._client.call(lambda ln, t: ln.auth.RoleAdd(add, timeout=t))

@@ -34,10 +34,10 @@ class Identity(Protocol):
 
 
 class EtcdTLS(msgspec.Struct, frozen=True):
-    """What a client needs to connect to etcd. ``server_name`` is the name in the certificates of the cluster's own
-    members.
+    """The certificates and key with which a client connects to etcd.
 
-    An endpoint with a scheme (``https://...``) is somebody else's etcd, and need not have that name.
+    ``server_name`` is the name that the certificates of the cluster's own etcd members must have. An endpoint with
+    a scheme (``https://...``) is an external etcd, and need not have that name.
     """
 
     ca_pem: bytes
@@ -47,7 +47,9 @@ class EtcdTLS(msgspec.Struct, frozen=True):
 
     @classmethod
     def of_identity(cls, identity: Identity) -> "EtcdTLS":
-        """For the members that managers run: only a manager's certificate is accepted."""
+        """Returns the TLS settings with which a node connects to the cluster's own etcd. They accept only a
+        manager's certificate from the server.
+        """
         return cls(
             identity.ca_pem, identity.cert_pem, identity.key_pem, server_name=manager_name(identity.cluster_id)
         )

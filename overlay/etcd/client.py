@@ -19,7 +19,8 @@ from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdDenied, EtcdUnavailab
 
 T = TypeVar("T")
 _PAGE_KEYS = 2000
-# The member closes the stream when it loses its leader, instead of staying silent on the wrong side of a cut.
+# With this metadata, a member closes the stream when it loses its leader, instead of staying silent on the
+# minority side of a network partition.
 _REQUIRE_LEADER = (("hasleader", "true"),)
 
 
@@ -47,8 +48,9 @@ class KeyChange(msgspec.Struct, frozen=True):
 
 
 class WatchBatch(msgspec.Struct, frozen=True):
-    """The changes up to and including ``revision``. The first batch of a watch is empty: it tells which cluster
-    answered."""
+    """One response of an etcd watch: the changed keys up to and including ``revision``. The first batch of a watch
+    has no changes, and only tells which etcd cluster answered.
+    """
 
     changes: tuple[KeyChange, ...]
     revision: int
@@ -58,14 +60,18 @@ class WatchBatch(msgspec.Struct, frozen=True):
 
 
 class Compare(msgspec.Struct, frozen=True):
-    """A condition of a transaction on one key: that it is absent, or that its value is less than ``less_than``."""
+    """A condition of an etcd transaction: the key's value must be less than ``less_than``, or, if that is None,
+    the key must be absent.
+    """
 
     key: bytes
     less_than: bytes | None = None
 
 
 class TxnResult(msgspec.Struct, frozen=True):
-    """Whether the conditions held (then everything was done), and the revision after it."""
+    """The result of an etcd transaction: whether its conditions held, so that it was applied, and etcd's revision
+    afterwards.
+    """
 
     succeeded: bool
     revision: int
@@ -73,12 +79,12 @@ class TxnResult(msgspec.Struct, frozen=True):
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The first key after every key that begins with ``prefix``."""
+    """Returns the end of the etcd key range that covers all keys with this prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 class EndpointChannel:
-    """The channel and stubs of one endpoint."""
+    """The gRPC channel to one etcd endpoint, with a stub for each of etcd's services."""
 
     def __init__(self, url: str, tls: EtcdTLS | None) -> None:
         self.url = url
@@ -96,7 +102,8 @@ class EndpointChannel:
         await self.channel.close(None)
 
     def lost(self) -> bool:
-        """Whether a CancelledError means that this link was closed.
+        """Returns whether a CancelledError that was just caught came from closing this channel, and not from a
+        cancellation of the current task.
 
         gRPC reports calls on a closed channel as cancelled, which looks as if the waiting task was cancelled.
         """
@@ -105,7 +112,9 @@ class EndpointChannel:
 
 
 class EtcdClient:
-    """Sends calls to the endpoint that answered last. When that fails, a call tries each other endpoint once."""
+    """An etcd v3 client that fails over between endpoints. It sends calls to the endpoint that answered last. If
+    that endpoint is unavailable, a call tries each other endpoint once.
+    """
 
     def __init__(
         self,
@@ -130,7 +139,9 @@ class EtcdClient:
         self._current = 0
 
     async def set_endpoints(self, endpoints: Sequence[str]) -> None:
-        """Uses these endpoints from now on. Calls and watches on removed ones end, and continue on another."""
+        """Replaces the list of etcd endpoints, and closes the connections to removed endpoints. Calls and watches
+        on those connections fail, and are retried on another endpoint.
+        """
         if tuple(dict.fromkeys(endpoints)) == self._endpoints:
             return
         keep = self._endpoints[self._current % len(self._endpoints)] if self._endpoints else ""
@@ -156,7 +167,9 @@ class EtcdClient:
             await link.close()
 
     def link(self, url: str) -> EndpointChannel:
-        """Returns the connection to one endpoint, for calls that are about that member."""
+        """Returns the channel to one endpoint, and opens it if necessary. Use it for calls that must reach that
+        very member.
+        """
         if url not in self._links:
             self._links[url] = EndpointChannel(url, self._tls)
         return self._links[url]
@@ -174,11 +187,11 @@ class EtcdClient:
     async def call(
         self, what: Callable[[EndpointChannel, float], Awaitable[T]], timeout_s: float | None = None
     ) -> T:
-        """Runs ``what`` (given a link and a deadline in seconds) on one endpoint after the other until one
-        answers.
+        """Runs the request ``what`` on one endpoint after the other, and returns the first answer. Raises
+        EtcdUnavailable if no endpoint answers.
 
-        All calls may be repeated: they are reads, fenced transactions, or changes that accept to find themselves
-        done.
+        ``what`` gets a channel and a timeout in seconds. It must be safe to retry. All calls here are: they are
+        reads, fenced transactions, or changes that tolerate having been made already.
         """
         deadline = self._clock.monotonic() + (timeout_s or self._timeout_s) * max(1, len(self._endpoints))
         error: Exception | None = None
@@ -198,7 +211,9 @@ class EtcdClient:
     async def on(
         link: EndpointChannel, what: Callable[[EndpointChannel, float], Awaitable[T]], timeout_s: float
     ) -> T:
-        """Runs ``what`` on this endpoint and no other."""
+        """Runs the request ``what`` on this one endpoint, without a retry, and returns its result. gRPC's errors
+        are raised as EtcdError.
+        """
         try:
             return await what(link, timeout_s)
         except grpc.aio.AioRpcError as exc:
@@ -247,11 +262,11 @@ class EtcdClient:
         return TxnResult(bool(response.succeeded), int(response.header.revision), int(response.header.cluster_id))
 
     async def watch(self, prefix: bytes, start_revision: int) -> AsyncGenerator[WatchBatch, None]:
-        """The changes under ``prefix`` from ``start_revision`` on, from one endpoint until it fails.
+        """Yields the changes under ``prefix`` from ``start_revision`` on, from one endpoint until that fails.
 
-        Yields an empty batch once etcd has accepted the watch. Raises EtcdUnavailable when the endpoint is
-        lost (the next watch tries the next one) and EtcdCompacted when the history is gone. ``follow``
-        builds on it.
+        The first batch is empty, and shows that etcd has accepted the watch. Raises EtcdUnavailable when the
+        endpoint is lost; the next watch then tries the next endpoint. Raises EtcdCompacted when the history is
+        gone. `follow` builds an endless watch on this.
         """
         link = self._next_link()
         create = rpc_pb2.WatchCreateRequest(

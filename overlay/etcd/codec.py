@@ -1,4 +1,4 @@
-"""Keys and values in etcd.
+"""Converts the overlay's desired state to keys and values in etcd, and back.
 
     <prefix>/nodes/<node>                    NodeEntry as JSON
     <prefix>/networks/<network>              NetworkEntry as JSON
@@ -11,16 +11,16 @@
 Hosts take no state from an etcd without ``complete``. After a wipe that key is absent until all entries are
 written again, so that no host mistakes an empty or half-filled etcd for an empty cluster and removes its mappings.
 
-Release 0.2 ignores unknown fields, and would send in clear what has to be encrypted. But it takes a value that it
-cannot read as absent. So ``encrypted:`` precedes the values of encrypted networks, of their endpoints, and of the
-nodes of an encrypted swarm.
+Some values are changed so that hosts of earlier releases, which ignore unknown fields, do no harm:
 
-Release 0.3 would likewise serve a domain without its options, such as a password. But its proxy leaves out a
-service that has an invalid name, while the host still takes other proxies' requests for its tasks. So a service
-with options has the further domain ``!``. So has one that shares a name with a protected path, as it would get
-that path's requests.
-
-Release 0.4 would publish a restricted port to everybody, so such ports are in a field that it does not know.
+- Release 0.2 would send unencrypted what has to be encrypted. But it treats a value that it cannot read as absent.
+  So ``encrypted:`` precedes the values of encrypted networks, of their endpoints, and of the nodes of an encrypted
+  swarm.
+- Release 0.3 would serve a domain without its options, such as a password. But its proxy leaves out a service that
+  has an invalid domain name, while the host still takes other proxies' requests for the service's tasks. So a
+  service with options gets the further domain ``!``. So does a service that shares a name with a protected path,
+  as it would get that path's requests.
+- Release 0.4 would publish a restricted port to everybody, so such ports are in a field that it does not know.
 """
 
 from collections.abc import Iterable, Mapping
@@ -51,7 +51,7 @@ V = TypeVar("V")
 
 
 class KeyLayout:
-    """The keys under one prefix."""
+    """Maps the overlay's entries and markers to etcd keys under one prefix."""
 
     def __init__(self, prefix: str = PREFIX) -> None:
         self.prefix = prefix
@@ -61,7 +61,7 @@ class KeyLayout:
         self.complete = self.root + b"complete"
 
     def flatten(self, state: OverlayState) -> dict[bytes, bytes]:
-        """Returns every entry of ``state`` as key and value."""
+        """Returns the etcd key and encoded value of every entry of ``state``."""
         return {
             self.of((kind, key)): _encode(entry, state)
             for kind in _KINDS
@@ -69,7 +69,9 @@ class KeyLayout:
         }
 
     def flatten_some(self, state: OverlayState, entries: Iterable[EntryKey]) -> dict[bytes, bytes | None]:
-        """Returns some entries as key and value; the value is None for an entry that is not in ``state``."""
+        """Returns the etcd key and encoded value of each of ``entries``. The value is None for an entry that is
+        not in ``state``.
+        """
         found = {}
         for kind, key in entries:
             entry = getattr(state, kind).get(key)
@@ -77,20 +79,23 @@ class KeyLayout:
         return found
 
     def of(self, entry: EntryKey) -> bytes:
-        """Returns the key of an entry."""
+        """Returns the etcd key of an entry."""
         kind, key = entry
         return self.root + f"{kind}/{'/'.join(key) if isinstance(key, tuple) else key}".encode()
 
     def is_entry(self, key: bytes) -> bool:
-        """Whether the key holds a part of the state, unlike the fence and the markers."""
+        """Returns whether an etcd key is under the prefix and holds an entry of the state, and not the fence or a
+        marker.
+        """
         return key.startswith(self.root) and key not in (self.fence, self.synced, self.complete)
 
     def is_endpoint(self, key: bytes) -> bool:
-        """Whether the key holds an endpoint."""
+        """Returns whether an etcd key holds an endpoint, which is one container's address on one network."""
         return key.startswith(self.root + b"endpoints/")
 
 
 def _encode(entry: object, state: OverlayState) -> bytes:
+    """Returns the value of an entry in etcd: JSON, with the changes that protect hosts of earlier releases."""
     if isinstance(entry, ServiceEntry) and entry.domain_options is not msgspec.UNSET:
         entry = replace(entry, domains=(*(entry.domains or ()), _NOT_FOR_0_3))
     if isinstance(entry, ServiceEntry) and entry.ipv6_only_ports:
@@ -106,26 +111,33 @@ def _encode(entry: object, state: OverlayState) -> bytes:
 
 
 def encode_fence(fence: Fence) -> bytes:
-    """Returns the fence in fixed width, so that comparing the text compares the numbers."""
+    """Returns a fence (the leader's term and index) as digits of fixed width, so that comparing the text compares
+    the numbers.
+    """
     term, index = fence
     return b"%020d.%020d" % (term, index)
 
 
 def decode_fence(value: bytes) -> Fence | None:
-    """Returns (term, index), or None if the value is no fence."""
+    """Parses a fence into the leader's term and index. Returns None if the value is not a fence."""
     term, dot, index = value.partition(b".")
     return (int(term), int(index)) if dot and term.isdigit() and index.isdigit() else None
 
 
 def encode_synced(fence: Fence, *, ask: bool) -> bytes:
-    """Returns the fence, with a ``!`` if an answer is wanted."""
+    """Returns the value of the key ``synced``: the fence, followed by ``!`` if hosts shall confirm that they have
+    applied this write.
+    """
     return encode_fence(fence) + (b"!" if ask else b"")
 
 
 def decode_synced(value: bytes, before: Synced | None) -> Synced | None:
-    """Reverses `encode_synced`; None if the value is something else. ``before`` is the previous one: a host may
-    get several writes at once, and must not miss that one of them asked. It is None if writes may have been
-    missed, which counts as a question."""
+    """Parses the value of the key ``synced``. Returns None if it is malformed.
+
+    ``before`` is the previous value. Its request for a confirmation is carried over, as a host may get several
+    writes at once and must not miss that request. If ``before`` is None, writes may have been missed, so this
+    write counts as requesting a confirmation.
+    """
     fence = decode_fence(value.removesuffix(b"!"))
     if fence is None:
         return None
@@ -133,7 +145,9 @@ def decode_synced(value: bytes, before: Synced | None) -> Synced | None:
 
 
 class Mirror:
-    """The entries that were read from etcd, and the state that they form."""
+    """A local copy of the overlay's entries in etcd, kept up to date key by key. `snapshot` returns them as an
+    `OverlayState`.
+    """
 
     def __init__(self, keys: KeyLayout) -> None:
         self._keys = keys
@@ -146,17 +160,18 @@ class Mirror:
         self.invalid_total = 0
 
     def load(self, entries: Iterable[tuple[bytes, bytes]]) -> None:
-        """Replaces all entries."""
+        """Replaces the whole copy with these keys and values from etcd."""
         self._nodes, self._networks, self._endpoints, self._services = {}, {}, {}, {}
         self._synced, self.complete = None, False
         for key, value in entries:
             self.apply(key, value)
 
     def apply(self, key: bytes, value: bytes | None) -> bool:
-        """Applies one change; returns False if it does not concern the state.
+        """Applies the new value of one etcd key to the copy; None deletes the key. Returns whether the state may
+        have changed.
 
-        A value that cannot be read counts as absent: an entry in the unknown format of a newer leader must not
-        affect the others.
+        A value that cannot be decoded counts as absent: an entry in the unknown format of a newer leader must not
+        affect the other entries.
         """
         keys = self._keys
         if key == keys.complete:
@@ -180,6 +195,9 @@ class Mirror:
         return False
 
     def _take(self, entries: dict[K, V], name: K, value: bytes | None, kind: type[V]) -> bool:
+        """Decodes a value and stores it in ``entries``, or removes the entry if the value is None or unreadable.
+        Returns whether ``entries`` has changed.
+        """
         entry: V | None = None
         if value is not None:
             try:

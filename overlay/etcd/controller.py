@@ -53,7 +53,7 @@ _STATUS_TIMEOUT_S = 1.5
 
 
 class ControllerMetrics:
-    """Metrics that exist while this manager leads."""
+    """The Prometheus metrics of etcd's quorum and membership. Only the leader exports them."""
 
     def __init__(self, collectors: CollectorRegistry) -> None:
         self.reachable = Gauge("pyswarm_etcd_reachable", "1 while etcd has a quorum", registry=collectors)
@@ -65,14 +65,19 @@ class ControllerMetrics:
 
 
 class MemberDowntimes:
-    """How long members have not answered. A node that is added again is another member, and has its own time to
-    start, even at the same address."""
+    """Tracks for how long each etcd member has been unhealthy.
+
+    Members are told apart by their IDs. So a node that is added again, even at the same address, gets the full
+    time to start.
+    """
 
     def __init__(self) -> None:
         self._since_s: dict[int, float] = {}  # by member id
 
     def of(self, member: ListedMember, now_s: float, *, healthy: bool) -> float:
-        """Returns for how many seconds the member has not answered; 0 if it is ``healthy``."""
+        """Records a member's health, and returns for how many seconds it has been unhealthy; 0 if it is
+        ``healthy``.
+        """
         if healthy:
             self._since_s.pop(member.member_id, None)
             return 0.0
@@ -80,7 +85,12 @@ class MemberDowntimes:
 
 
 class EtcdController:
-    """Exists while this manager leads. ``client`` follows the plan; the writer uses it too."""
+    """Keeps the cluster's etcd running on the managers: bootstraps it, secures it, and adds and removes members.
+    It exists only on the leader.
+
+    ``persist`` stores a changed plan. ``client`` is connected to the members of the current plan, and the writer
+    of the overlay's state uses it too.
+    """
 
     def __init__(
         self,
@@ -120,10 +130,10 @@ class EtcdController:
         await self.client.set_tls(EtcdTLS.of_identity(identity))
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:
-        """Does what is to be done now, and returns the last step: Settled, or the one that has to be continued
-        later.
+        """Checks etcd's health and takes the steps that are possible now, such as adding a member. Returns the
+        last step, which is Settled if nothing is left to do.
 
-        ``roles`` are all nodes of the cluster (node id -> ``manager`` or ``worker``). Call it again after a second
+        ``roles`` has all nodes of the cluster (node ID -> ``manager`` or ``worker``). Call it again after a second
         or so, and whenever managers or nodes have changed. Raises what ``persist`` raises.
         """
         step: EtcdStep = Settled()
@@ -135,7 +145,8 @@ class EtcdController:
                 self._failed(plan.members)
             step = next_step(plan, self._with_failures(managers), health, limits)
             try:
-                # First, as steps may take long: a node without a user cannot read the data plane's state.
+                # Users are updated first, as steps may take long, and a node without a user cannot read the data
+                # plane's state.
                 if health.reachable and not plan.sealed and self._users is not None:
                     await self._users.ensure(roles)
                 if isinstance(step, Settled | Wait):
@@ -156,28 +167,32 @@ class EtcdController:
         return step
 
     def _failed(self, members: Iterable[EtcdMember]) -> None:
-        """Remembers that etcd failed on these nodes: others are tried before them."""
+        """Records that etcd has failed on the nodes of these members, so that other nodes are tried first."""
         self._failed_at.update({member.node_id: self._clock.monotonic() for member in members})
 
     def _with_failures(self, managers: EtcdHosts) -> EtcdHosts:
+        """Returns ``managers`` with the failures of etcd added that this leader has seen."""
         now_s = self._clock.monotonic()
         failed = {node_id: now_s - at_s for node_id, at_s in self._failed_at.items()}
         return dataclasses.replace(managers, failed_for_s={**failed, **managers.failed_for_s})
 
     def _timeouts(self) -> EtcdTimeouts:
-        """Returns the limits, with a longer wait after each unsuccessful founding: a slow machine may need more
-        time to start etcd than the usual limit allows."""
+        """Returns the timeouts, with ``broken_after_s`` doubled for each bootstrap that has not succeeded, to at
+        most 16 times its value. A slow machine may need more time to start etcd than the usual timeout allows.
+        """
         factor = 2 ** min(self._failed_bootstraps, 4)
         return dataclasses.replace(self._limits, broken_after_s=self._limits.broken_after_s * factor)
 
     def _note(self, refusal: str) -> None:
-        """Logs once why a step does not work yet."""
+        """Logs why etcd refused a step, unless the last refusal had the same reason."""
         if refusal != self._refusal:
             log.debug("etcd does not take this step yet", reason=refusal)
         self._refusal = refusal
 
     async def _adopt(self, plan: EtcdPlan) -> None:
-        """Follows a plan that has changed, perhaps by another leader."""
+        """Points the client at the members of ``plan``, which another leader may have changed. If the plan is for
+        another generation (bootstrap) of etcd, forgets the users and downtimes of the former generation.
+        """
         await self.client.set_endpoints(plan.client_endpoints)
         if plan.generation != self._etcd_generation:
             self._etcd_generation = plan.generation
@@ -188,6 +203,7 @@ class EtcdController:
             self._metrics.etcd_generation.set(plan.generation)
 
     async def _inspect(self, plan: EtcdPlan) -> EtcdHealth:
+        """Asks etcd for its quorum and its members, updates the metrics, and returns etcd's health."""
         now = self._clock.monotonic()
         members: tuple[ListedMember, ...] = ()
         try:
@@ -244,10 +260,10 @@ class EtcdController:
             log.warning("the alarm was not cleared", reason=str(exc))
 
     async def _do(self, step: EtcdStep, plan: EtcdPlan, roles: Mapping[str, str]) -> EtcdPlan:
-        """Does ``step``, and returns the plan that is stored after it.
+        """Carries out one step of etcd's management, and returns the plan that is stored afterwards.
 
-        etcd is changed before the plan. If the leader is lost in between, etcd has a member that is not in the
-        plan, and the next leader removes it.
+        etcd is changed before the plan is stored. If the leader is lost in between, etcd may have a member that is
+        not in the plan, which the next leader removes.
         """
         match step:
             case Bootstrap(new, reason):

@@ -8,13 +8,15 @@ from pyswarm.common.errors import PyswarmError
 
 
 class EtcdError(PyswarmError):
-    """Base of all etcd errors. The codes say "registry" for compatibility."""
+    """The base class of all errors from etcd. Their codes say "registry", for compatibility with earlier
+    releases.
+    """
 
     code: ClassVar[str] = "registry"
 
 
 class EtcdUnavailable(EtcdError):
-    """No member answered in time, or the members have no leader. Asking again may work."""
+    """Raised when no etcd member answers in time, or the members have no leader. A retry may work."""
 
     http_status = 503
     code = "registry_unavailable"
@@ -22,26 +24,32 @@ class EtcdUnavailable(EtcdError):
 
 
 class EtcdRefused(EtcdError):
-    """etcd understood the request and will not do it as things stand; the message is etcd's own reason."""
+    """Raised when etcd understood a request but rejects it in its present state. The message has etcd's own
+    reason.
+    """
 
     code = "registry_refused"
 
 
 class EtcdDenied(EtcdError):
-    """The certificate's user may not do this."""
+    """Raised when the etcd user of the client's certificate has no permission for a request."""
 
     http_status = 403
     code = "registry_denied"
 
 
 class EtcdFenced(EtcdError):
-    """A newer leader has written to etcd: the caller is deposed and must stop writing."""
+    """Raised when a newer leader has written to etcd. The caller is no longer the leader, and must stop
+    writing.
+    """
 
     code = "registry_fenced"
 
 
 class EtcdCompacted(EtcdError):
-    """The history from the wanted revision on is gone: list everything, then watch from there."""
+    """Raised when etcd no longer has the history from the wanted revision on. The caller has to list all keys
+    again, and watch from there.
+    """
 
     code = "registry_compacted"
 
@@ -60,7 +68,7 @@ _RETRYABLE_CODES = (
 
 
 def translate(error: grpc.aio.AioRpcError, endpoint: str) -> EtcdError:
-    """Returns the error for what gRPC reported from ``endpoint``."""
+    """Converts a gRPC error from ``endpoint`` to the matching `EtcdError`, and returns that."""
     code, details = error.code(), error.details() or ""
     if "mvcc: required revision has been compacted" in details:
         return EtcdCompacted("etcd compacted the wanted revision")

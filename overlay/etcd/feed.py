@@ -1,10 +1,11 @@
-"""The changes of the overlay's map, read from etcd once for all workers of a manager.
+"""Shares one etcd watch of the overlay map (the desired state of all networks) among all workers of a manager.
 
     etcd -- one watch --> the last messages -- what each worker has not had yet --> workers
 
-Each message has the changes of one revision, encoded once. Several in a row are again one message, which is how a
-worker that is behind gets them. A message costs the manager about the same whatever is in it. So after each change
-it rests for longer the more workers there are, and then sends all that has come meanwhile.
+Each message has the changes of one revision, and is encoded once. Several messages joined together form one valid
+message, which is how a worker that is behind gets them. Sending a message costs the manager about the same
+whatever is in it. So after each change the manager pauses, for longer the more workers there are, and then sends
+all that has come meanwhile.
 """
 
 import asyncio
@@ -24,20 +25,22 @@ from pyswarm.overlay.etcd.errors import EtcdCompacted, EtcdError, EtcdUnavailabl
 
 RANGE, WATCH = "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
 ASK_TIMEOUT_S = 10.0
-#: What is kept for workers that were away for a moment, and how much of it is read when the watch begins. Others
-#: list the whole map again.
+#: How much history is kept for workers that reconnect, and how many past revisions are read when the watch begins.
+#: A worker that is further behind lists the whole map again.
 KEPT_REVISIONS = 1000
 KEPT_BYTES = 1024 * 1024
 FIRST_REVISIONS = 100
-#: The processor time that a message to one worker takes, and the part of a processor that all may take.
+#: The CPU time that a message to one worker takes, and the share of one core that all messages together may take.
 MESSAGE_S = 0.0001
 SHARE = 0.05
-#: So many workers are told of a change before others get their turn on the event loop.
+#: How many workers are woken before other tasks get their turn on the event loop.
 AT_ONCE = 10
 
 
 class History:
-    """The last messages of a watch. A message's position is its number since the watch began."""
+    """A bounded buffer of the latest encoded messages of an etcd watch. A message's position is its number since
+    the watch began.
+    """
 
     def __init__(self, first_revision: int) -> None:
         #: All changes from this revision on are here.
@@ -52,7 +55,9 @@ class History:
         return self._dropped + len(self._messages)
 
     def add(self, revision: int, message: bytes) -> None:
-        """Adds the changes up to ``revision``, and drops the oldest if there are too many."""
+        """Appends the message with the changes of ``revision``, and drops the oldest messages if the buffer is too
+        large.
+        """
         self._messages.append((revision, message))
         self._bytes += len(message)
         while len(self._messages) > KEPT_REVISIONS or (self._bytes > KEPT_BYTES and len(self._messages) > 1):
@@ -62,14 +67,17 @@ class History:
             self.first_revision = dropped + 1
 
     def position_of(self, revision: int) -> int | None:
-        """Where the changes of a revision are, or will be; None if some of them are gone."""
+        """Returns the position of the first message at or after ``revision``, or the end if that message has not
+        come yet. Returns None if the revision is older than the buffer.
+        """
         if revision < self.first_revision:
             return None
         return self._dropped + bisect_left(self._messages, revision, key=lambda message: message[0])
 
     def read(self, position: int, first_revision: int) -> bytes:
-        """All changes from a position on as one message, but for those before ``first_revision``. Raises
-        EtcdCompacted if some are gone."""
+        """Returns all messages from ``position`` on, joined into one message, without the revisions before
+        ``first_revision``. Raises EtcdCompacted if that position was dropped already.
+        """
         if position < self._dropped:
             raise EtcdCompacted("the worker is too far behind")
         messages = islice(self._messages, position - self._dropped, None)
@@ -77,7 +85,9 @@ class History:
 
 
 class MapFeed:
-    """One watch of the map. It ends when the connection to etcd does, and with it the streams of all workers."""
+    """One etcd watch of the overlay map, whose changes are passed on to the streams of many workers. It ends with
+    the connection to etcd, and so do all those streams.
+    """
 
     def __init__(self, channel: grpc.aio.Channel, root: bytes, clock: Clock) -> None:
         self._channel = channel
@@ -87,13 +97,13 @@ class MapFeed:
         self._history = History(1)
         self._opened = asyncio.Event()
         self._changed = asyncio.Event()
-        #: One for each worker: set when there is something to send.
+        #: An event for each worker, which is set when there is something to send.
         self._wakeups: set[asyncio.Event] = set()
         self._failure: EtcdError | None = None
 
     @property
     def has_ended(self) -> bool:
-        """Whether the next worker needs another watch."""
+        """Whether the watch of etcd has ended, so that further workers need a new feed."""
         return self._failure is not None
 
     async def run(self) -> None:
@@ -112,7 +122,9 @@ class MapFeed:
                 event.set()
 
     async def follow(self, first_revision: int) -> AsyncGenerator[bytes, None]:
-        """What etcd would answer to a watch of the map. Raises EtcdError when the watch ends."""
+        """Yields the serialized responses that etcd would send to one worker that watches the map from
+        ``first_revision`` on; 0 means from now. Raises EtcdError when the shared watch ends.
+        """
         await self._opened.wait()
         self._require_open()
         if first_revision > self._header.revision + 1:
@@ -145,6 +157,7 @@ class MapFeed:
             raise self._failure
 
     async def _read(self) -> None:
+        """Opens the watch of etcd, and appends its changes to the history until the watch ends."""
         self._note(await self._ask())
         first = max(self._header.revision - FIRST_REVISIONS, 2)
         try:
@@ -175,11 +188,14 @@ class MapFeed:
             stream.cancel()
 
     def _note(self, header: Any) -> None:
+        """Remembers the header of a response from etcd, unless a header with a later revision is known."""
         if self._header is None or header.revision >= self._header.revision:
             self._header = header
 
     async def _ask(self, revision: int = 0) -> Any:
-        """The header of etcd's answer to a question about a revision; 0 is the present one."""
+        """Counts the map's keys at a revision, only to return the header of etcd's response. 0 means the current
+        revision. Raises EtcdCompacted if etcd no longer has the revision.
+        """
         request = rpc_pb2.RangeRequest(**self._range, revision=revision, count_only=True)
         call: Any = self._channel.unary_unary(RANGE, None, rpc_pb2.RangeResponse.FromString)
         try:
@@ -188,7 +204,9 @@ class MapFeed:
             raise translate(exc, "this manager") from exc
 
     async def _tell(self) -> None:
-        """Wakes the workers' streams after each change, and then rests, so that they take up ``SHARE`` at most."""
+        """Wakes the workers' streams after each change, for ever. It pauses after each round, so that sending
+        takes at most ``SHARE`` of a core.
+        """
         while True:
             await self._changed.wait()
             self._changed.clear()

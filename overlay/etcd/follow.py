@@ -24,10 +24,10 @@ _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.1, 2.0
 async def follow(
     client: EtcdClient, prefix: bytes, clock: Clock, on_link: Callable[[bool], None]
 ) -> AsyncGenerator[Listing | WatchBatch, None]:
-    """Yields everything under ``prefix``, for ever: a Listing replaces all that came before, a WatchBatch changes
-    it.
+    """Yields all etcd keys under ``prefix`` and then their changes, for ever, and reconnects after errors. A
+    Listing replaces all that came before, and a WatchBatch has changes to it.
 
-    ``on_link`` is called when the connection to etcd is lost and when it is back.
+    ``on_link`` is called with True when a watch is established, and with False when it is lost.
     """
     position: tuple[int, int] | None = None  # (cluster, last revision seen)
     backoff = Backoff(_RETRY_FIRST_S, _RETRY_LONGEST_S)

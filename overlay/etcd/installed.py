@@ -13,7 +13,9 @@ _TIMEOUT_S = 20.0
 
 
 class InstalledEtcd:
-    """Runs the program to ask for its version, and again only after it was replaced."""
+    """Finds the release of the etcd program on this host with ``etcd --version``. The answer is cached until the
+    program's file is replaced.
+    """
 
     def __init__(self, program: str = BINARY) -> None:
         self.program = program
@@ -21,7 +23,9 @@ class InstalledEtcd:
         self._release: Release | None = None
 
     async def release(self) -> Release | None:
-        """Returns the release; None without etcd, or if it does not report a version."""
+        """Returns the major and minor version of the installed etcd. Returns None if there is none, or if it
+        reports no version.
+        """
         path = shutil.which(self.program)
         if path is None:
             return None
@@ -34,6 +38,9 @@ class InstalledEtcd:
 
 
 async def _ask(path: str) -> Release | None:
+    """Runs ``etcd --version``, and returns the major and minor version, or None if the program reports none in
+    time.
+    """
     process = await asyncio.create_subprocess_exec(path, "--version", stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
     try:
         async with asyncio.timeout(_TIMEOUT_S):

@@ -10,19 +10,22 @@ from pyswarm.common.network.fence import Fence
 from pyswarm.common.types import Domain, DomainOptions, DomainTarget, NetworkTransport
 
 MAX_MESH_INDEX = 4094
-"""Hosts are numbered from 1 in the routing mesh; the number has twelve bits in packets' marks."""
+"""The highest number of a host in the routing mesh. Numbers begin at 1, and take twelve bits of a packet mark."""
 
 
 class ReplicatedPort(msgspec.Struct, frozen=True):
-    """The port of a synchronous volume, and the node with its other copy; empty while there is none."""
+    """The TCP port on which DRBD replicates a synchronous volume, and the node that has the volume's other copy.
+    ``peer_id`` is empty while there is no other copy.
+    """
 
     port: int
     peer_id: str = ""
 
 
 class RestrictedPort(msgspec.Struct, frozen=True):
-    """A published port that only the networks in ``allow`` reach; all do if that is empty. The last two fields are
-    for mode ``host``."""
+    """A published port that only clients in the subnets ``allow`` may reach, or all clients if that is empty.
+    ``task_id`` and ``host_ip`` are set only for a port in mode ``host``.
+    """
 
     protocol: str
     port: int
@@ -32,32 +35,35 @@ class RestrictedPort(msgspec.Struct, frozen=True):
 
 
 class NodeEntry(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A host of the cluster and its data-path address, ``underlay_addr``."""
+    """A host of the cluster as etcd stores it. ``underlay_addr`` is its data-path address, to which other hosts
+    send the traffic of containers.
+    """
 
     node_id: str
     hostname: str
     underlay_addr: str
     #: The host's number in the routing mesh, from 1; 0 while it has none.
     mesh_index: int = 0
-    #: The address that the host advertises, if that is another one.
+    #: The address that the host advertises, if it differs from ``underlay_addr``.
     advertise_addr: str = ""
     #: Its public WireGuard key in base64, if it has one.
     wireguard_key: str = ""
-    #: The swarm is encrypted, and so is the whole routing mesh. The same on all nodes.
+    #: Whether the swarm is encrypted, and with it the whole routing mesh. It is the same on all nodes.
     encrypted: bool = False
     #: The address of its router, if it is behind NAT. Other nodes may then have the same ``underlay_addr``.
     public_addr: str = ""
-    #: It is a manager with WireGuard, which relays for hosts that cannot reach each other.
+    #: Whether the host is a manager with WireGuard, which relays for hosts that cannot reach each other.
     relay: bool = False
-    #: For each synchronous volume of which it has a copy.
+    #: The replication port of each synchronous volume of which the host has a copy.
     replicates: tuple[ReplicatedPort, ...] = ()
     #: The ports of its tasks in mode ``host`` that are restricted. Written only if there are any.
     restricted: tuple[RestrictedPort, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class NetworkEntry(msgspec.Struct, frozen=True):
-    """A cluster network: its VNI on the wire and its subnet, the same on every host. ``internal`` networks have no
-    connection to the outside; the field is written only for them."""
+    """A cluster network as etcd stores it, with its VNI and its subnet, which are the same on every host. An
+    ``internal`` network has no connection to the outside; that field is written only for such networks.
+    """
 
     network_id: str
     name: str
@@ -71,7 +77,9 @@ class NetworkEntry(msgspec.Struct, frozen=True):
 
 
 class PublishedPort(msgspec.Struct, frozen=True):
-    """The port ``published`` of every host forwards to the port ``target`` of the service's ready tasks."""
+    """A port of the routing mesh: the port ``published`` of every host forwards to the port ``target`` of the
+    service's ready tasks.
+    """
 
     protocol: str
     published: int
@@ -93,41 +101,44 @@ class EndpointEntry(msgspec.Struct, frozen=True):
     service_name: str = ""
     slot: int = 0
     ready: bool = False
-    #: The slot as users see it, where that is not its number. Written only then.
+    #: The slot as users see it. Written only if that differs from ``slot``.
     place: str | msgspec.UnsetType = msgspec.UNSET
-    #: The names of a user's own container on the network. Written only if it has any.
+    #: The names of a standalone container on the network. Written only if it has any.
     names: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     #: The ingress ports that the task was made with, if they are reached on this network; its service may have
     #: others by now. Written only while the service publishes any.
     ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: Its host does not report. Nothing is sent to it, and nothing waits for it. But if only the daemon is down,
-    #: the container still sends requests, and the answers need its forwarding entries. Written only then.
+    #: Whether the container's host has stopped reporting to the leader. No client is sent to the container, and
+    #: nothing waits for it. But if only the daemon is down, the container still sends requests, and the answers
+    #: need its forwarding entries. Written only if true.
     away: bool | msgspec.UnsetType = msgspec.UNSET
     #: The container's hostname, if the user chose one, and its short id from its start on. Written only if it has
     #: either.
     hostnames: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    #: The task is not ready, but its own names resolve: it is starting, not healthy yet, or paused. Written only
-    #: then.
+    #: Whether the task's own names resolve although it is not ready: it is starting, not healthy yet, or paused.
+    #: Written only if true.
     started: bool | msgspec.UnsetType = msgspec.UNSET
     #: As ``ServiceEntry.isolated_stack``. A task keeps its names for a while after its service is removed.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
     #: The port to which proxies send requests, if they reach the task on this network. Written only once
     #: it is known.
     http_port: int | msgspec.UnsetType = msgspec.UNSET
-    #: Written only with ``http_port``, and unless it is the default.
+    #: How proxies reach the task, beyond ``http_port``. Written only with ``http_port``, and only if it is not the
+    #: default.
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
 
     @property
     def http_ports(self) -> set[int]:
-        """All ports to which proxies send requests."""
+        """All ports of this task to which the HTTPS proxies send requests. It is empty without ``http_port``."""
         return (
             {self.http_port, *(self.domain_target or DomainTarget()).ports.values()} if self.http_port else set()
         )
 
 
 def endpoint_name(endpoint: EndpointEntry) -> str:
-    """Returns the task's name as users see it: ``web.3``; for a user's own container its name; otherwise its
-    id."""
+    """Returns the name that users see for an endpoint's container: ``web.3`` for a task, and the name of a
+    standalone container, or its ID if it has no name.
+    """
     if not endpoint.service_name:
         return endpoint.names[0] if endpoint.names else endpoint.endpoint_id
     slot = endpoint.place or (str(endpoint.slot) if endpoint.slot else endpoint.endpoint_id)
@@ -143,9 +154,13 @@ class ServiceNetwork(msgspec.Struct, frozen=True):
 
 
 class ServiceEntry(msgspec.Struct, frozen=True):
-    """How a service is reached. ``ports`` are the ingress ones, on whose network new tasks are reached
-    (``mesh_network_id``). With ``prefer_local``, written only if set, a host forwards only to its own tasks while
-    it has ready ones."""
+    """A service as etcd stores it, with what hosts need to send traffic to it: virtual IPs, aliases, published
+    ports and domains.
+
+    ``ports`` are its ports in mode ``ingress``, which reach new tasks on the network ``mesh_network_id``. With
+    ``prefer_local``, which is written only if true, a host forwards only to its own tasks while any of them is
+    ready.
+    """
 
     service_id: str
     name: str
@@ -153,17 +168,17 @@ class ServiceEntry(msgspec.Struct, frozen=True):
     ports: tuple[PublishedPort, ...] = ()
     mesh_network_id: str = ""
     prefer_local: bool | msgspec.UnsetType = msgspec.UNSET
-    #: Its stack, if a limited operator may have chosen its names, which then rank last for other stacks. Written
-    #: only then.
+    #: The service's stack, written only if an operator with limited rights may have chosen the service's names.
+    #: For containers of other stacks, these names then rank last.
     isolated_stack: str | msgspec.UnsetType = msgspec.UNSET
-    #: Written only if it has any.
+    #: The domains under which the HTTPS proxy serves it. Written only if it has any.
     domains: tuple[Domain, ...] | msgspec.UnsetType = msgspec.UNSET
     #: These two are written only if ``Endpoint.has_domain_options``, or if one of its names has a protected path.
     domain_options: DomainOptions | msgspec.UnsetType = msgspec.UNSET
     domain_target: DomainTarget | msgspec.UnsetType = msgspec.UNSET
-    #: It has domains and is to have no task. Written only then.
+    #: Whether the service has domains and is scaled to zero tasks. Written only if true.
     scaled_to_zero: bool | msgspec.UnsetType = msgspec.UNSET
-    #: The networks of the clients that reach its published ports. Written only if not all do.
+    #: The subnets of the clients that may reach its published ports. Written only if access is restricted.
     ports_allow: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     #: Only in etcd, where it takes the place of ``ports`` if there is ``ports_allow``.
     restricted_ports: tuple[PublishedPort, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -175,7 +190,7 @@ class ServiceEntry(msgspec.Struct, frozen=True):
 
     @property
     def uses_mesh(self) -> bool:
-        """Whether published ports or the proxy lead to its tasks."""
+        """Whether the service has ingress ports or domains, so that the routing mesh leads to its tasks."""
         return bool(self.ports or self.domains)
 
 
@@ -187,9 +202,13 @@ EntryKey = tuple[str, object]
 
 
 class Synced(msgspec.Struct, frozen=True):
-    """The leader has written the whole state, with this fence. ``asked`` is the newest fence up to this one that
-    every host reports when it has applied the state, because the leader is about to stop a task that must not be
-    found any more; (0, 0) if there was none."""
+    """Marks that the leader has finished writing a state to etcd. ``fence`` is the leader's Raft term and index of
+    that write.
+
+    ``asked`` is the newest fence, up to this one, for which the leader wants every host to confirm that it has
+    applied the state; (0, 0) if there was none. The leader asks for that before it stops a task, to which no host
+    may send new traffic then.
+    """
 
     fence: Fence
     asked: Fence = (0, 0)
@@ -209,12 +228,16 @@ class OverlayState(msgspec.Struct, frozen=True):
 
 
 def needs_tunnel(state: OverlayState) -> bool:
-    """Whether anything in the swarm is encrypted. Every host then takes part, for the published ports."""
+    """Returns whether the swarm or any of its networks is encrypted. Every host then runs the WireGuard tunnel, as
+    every host serves the published ports.
+    """
     return any(node.encrypted for node in state.nodes.values()) or any(
         network.transport is NetworkTransport.ENCRYPTED for network in state.networks.values()
     )
 
 
 def replicates(state: OverlayState) -> bool:
-    """Whether the swarm has a synchronous volume. Every host then runs the tunnel, as any may get a copy."""
+    """Returns whether the swarm has a synchronously replicated volume. Every host then runs the WireGuard tunnel,
+    as any host may get a copy.
+    """
     return any(node.replicates for node in state.nodes.values())

@@ -1,13 +1,13 @@
-"""Which managers run an etcd member, and what to do next about it. Pure.
+"""Decides which managers run an etcd member, and what the leader has to do next about that. Pure.
 
 The plan is kept in the cluster's replicated store. Each node that it names receives its part (``assignment_for``),
-and its daemon runs etcd accordingly. The leader compares plan, managers and what etcd says, and takes one step at
-a time (``next_step``):
+and the node's daemon runs etcd accordingly. The leader compares the plan, the managers and what etcd reports, and
+takes one step at a time (``next_step``):
 
-    no plan ........................ Bootstrap: one member, sealed (only managers' certificates may connect)
-    sealed ......................... Secure: roles, users, authentication on; then Unseal
+    no plan ........................ Bootstrap: one member, sealed (authentication is not on yet)
+    sealed ......................... Secure: roles, users, authentication on; then StorePlan, unsealed
     a manager without a member ..... AddLearner; once it has caught up, Promote
-    its etcd is older than they .... Bootstrap there: members join etcds of their own release and older ones
+    its etcd is older than theirs .. Bootstrap on that manager: an etcd cannot join newer members
     a member without a manager ..... Remove
     a member that does not start ... Remove; tried again later, from an empty directory
     no quorum for a while .......... Bootstrap of the next generation: all data is wiped, the leader refills
@@ -15,9 +15,9 @@ a time (``next_step``):
 etcd holds only what the store has too, so giving up a generation loses nothing, and hosts keep their last state
 meanwhile. Therefore a broken quorum is never repaired.
 
-A generation is one bootstrap of etcd. Each has its own token, hence its own cluster id, so that members and
-watchers of two generations never mistake each other. An incarnation is one attempt of one node to be a member:
-with a new one its data directory starts empty.
+A generation is one bootstrap of etcd. Each has its own token, hence its own cluster ID, so that members and
+watchers of two generations never mistake each other. An incarnation is one attempt of one node to be a member.
+With a new incarnation, the node's data directory starts empty.
 """
 
 import math
@@ -32,7 +32,9 @@ from pyswarm.overlay.etcd.server import CLIENT_PORT, PEER_PORT, Release, host_po
 
 
 class EtcdMember(msgspec.Struct, frozen=True):
-    """A node that runs etcd, and its incarnation."""
+    """A node that the plan names as a member of etcd. ``incarnation`` numbers this attempt to be a member; each
+    attempt starts with an empty data directory.
+    """
 
     node_id: str
     addr: str
@@ -42,25 +44,30 @@ class EtcdMember(msgspec.Struct, frozen=True):
 
     @property
     def peer_url(self) -> str:
-        """Where other members reach it. In etcd's own list, this URL identifies the member."""
+        """The URL at which other etcd members reach this member. It identifies the member in etcd's own list."""
         return url_of(self.addr, self.peer_port)
 
     @property
     def client_endpoint(self) -> str:
-        """Where clients reach it, in the form for members of the cluster's own etcd."""
+        """The ``HOST:PORT`` at which clients reach this member. It has no scheme, which marks it as a member of
+        the cluster's own etcd.
+        """
         return host_port(self.addr, self.client_port)
 
 
 class EtcdPlan(msgspec.Struct, frozen=True):
-    """All members of one generation, in the order in which they joined. Generation 0 means that there is no etcd
-    yet."""
+    """The stored plan of which nodes run etcd, in the order in which they joined.
+
+    ``generation`` counts the bootstraps of etcd, and is 0 while there is none yet. ``sealed`` is true from a
+    bootstrap until authentication is on.
+    """
 
     generation: int = 0
     members: tuple[EtcdMember, ...] = ()
     sealed: bool = False
     last_incarnation: int = 0
     rescue_id: str = ""
-    """Of the last restore or forced new cluster. It is part of the token, as a restore repeats generations."""
+    """The ID of the last restore or forced new cluster. It is in the token, as a restore repeats generations."""
 
     @property
     def client_endpoints(self) -> tuple[str, ...]:
@@ -68,16 +75,16 @@ class EtcdPlan(msgspec.Struct, frozen=True):
         return tuple(m.client_endpoint for m in self.members)
 
     def member(self, node_id: str) -> EtcdMember | None:
-        """Returns the member on that node."""
+        """Returns the planned etcd member on a node, or None if the node has none."""
         return next((m for m in self.members if m.node_id == node_id), None)
 
     def without(self, peer_url: str) -> "EtcdPlan":
-        """Returns the plan without one member."""
+        """Returns a copy of the plan without the member that has this peer URL."""
         return msgspec.structs.replace(self, members=tuple(m for m in self.members if m.peer_url != peer_url))
 
 
 class EtcdAssignment(msgspec.Struct, frozen=True):
-    """What one node's daemon has to run."""
+    """One node's part of the etcd plan: the settings with which its daemon has to run an etcd member."""
 
     generation: int
     incarnation: int
@@ -90,17 +97,21 @@ class EtcdAssignment(msgspec.Struct, frozen=True):
 
     @property
     def folder(self) -> str:
-        """The data folder's name; each generation and incarnation has its own."""
+        """The name of etcd's data directory. Each bootstrap (generation) and each attempt to join (incarnation)
+        gets a new directory.
+        """
         return f"{self.generation}-{self.incarnation}"
 
 
 def encode_plan(plan: EtcdPlan) -> bytes:
-    """Returns the plan as the store keeps it."""
+    """Returns the plan in MessagePack, as the cluster's store keeps it."""
     return msgspec.msgpack.encode(plan)
 
 
 def decode_plan(data: bytes) -> EtcdPlan:
-    """Reads the plan from the store; no bytes mean that there is none yet."""
+    """Decodes the plan from the cluster's store. Empty data means that there is no etcd yet, and gives an empty
+    plan. Raises PyswarmError if the data is unreadable.
+    """
     if not data:
         return EtcdPlan()
     try:
@@ -110,7 +121,7 @@ def decode_plan(data: bytes) -> EtcdPlan:
 
 
 def assignment_for(plan: EtcdPlan, node_id: str) -> EtcdAssignment | None:
-    """Returns what ``node_id`` has to run under ``plan``; None for nothing."""
+    """Returns the settings with which a node has to run etcd under ``plan``, or None if the node is no member."""
     member = plan.member(node_id)
     if member is None:
         return None
@@ -119,8 +130,8 @@ def assignment_for(plan: EtcdPlan, node_id: str) -> EtcdAssignment | None:
         incarnation=member.incarnation,
         token=f"pyswarm-{plan.generation}{plan.rescue_id}",
         initial_cluster=",".join(f"{m.node_id}={m.peer_url}" for m in plan.members),
-        # Only a lone member may found a cluster. One that loses its folder later has to join like all others: a
-        # second founding under the same token would be mistaken for the real cluster.
+        # Only a lone member may bootstrap a cluster. A member that loses its directory later has to join like all
+        # others: a second bootstrap under the same token would be mistaken for the real cluster.
         state="new" if len(plan.members) == 1 else "existing",
         sealed=plan.sealed,
         client_port=member.client_port,
@@ -130,7 +141,7 @@ def assignment_for(plan: EtcdPlan, node_id: str) -> EtcdAssignment | None:
 
 @dataclass(frozen=True)
 class MemberHealth:
-    """One member as etcd lists it, and how it answers."""
+    """The health of one member that etcd lists, as the leader has observed it."""
 
     member_id: int
     peer_url: str
@@ -144,26 +155,28 @@ class MemberHealth:
 
 @dataclass(frozen=True)
 class EtcdHealth:
-    """What the leader knows of etcd's health."""
+    """The health of the whole etcd cluster and of its members, as the leader has observed it."""
 
     reachable: bool
-    """A read that needs a quorum was answered."""
+    """Whether a read that needs a quorum was answered."""
     unreachable_for_s: float = 0.0
     members: tuple[MemberHealth, ...] = ()
     no_space: bool = False
     secured: bool = False
-    """This leader has set up users and authentication in this generation."""
+    """Whether this leader has set up users and authentication in this generation."""
 
     @property
     def release(self) -> Release | None:
-        """The release of the oldest member; None while any has not reported its own."""
+        """The lowest etcd release that any member runs. It is None until every member has reported its release."""
         releases = [member.release for member in self.members]
         return min((r for r in releases if r is not None), default=None) if None not in releases else None
 
 
 @dataclass(frozen=True)
 class EtcdHosts:
-    """The cluster's managers, and which of them are reachable. ``self_id`` is the leader."""
+    """The managers that could run an etcd member, with their addresses, liveness and installed releases of etcd.
+    ``self_id`` is the leader.
+    """
 
     self_id: str
     addrs: Mapping[str, str]
@@ -174,25 +187,28 @@ class EtcdHosts:
     ports: Mapping[str, tuple[int, int]] | None = None
     """(client, peer) ports that are not the usual ones; for tests on one machine."""
     releases: Mapping[str, Release] = field(default_factory=dict)
-    """The etcd that is installed on each, where that is known."""
+    """The release of etcd that is installed on each manager, where that is known."""
 
 
 @dataclass(frozen=True)
 class EtcdTimeouts:
-    """How patient the leader is."""
+    """The timeouts after which the leader gives up on etcd or on a member, or tries a failed node again, and the
+    limit on the number of members.
+    """
 
     broken_after_s: float = 15.0
     join_timeout_s: float = 30.0
     down_timeout_s: float = 60.0
     retry_failed_after_s: float = 60.0
-    #: Founding etcd again on a node where it failed leaves all hosts without updates meanwhile.
+    #: The wait before etcd is bootstrapped again, for the sake of its older release, on a node where it has
+    #: failed. It is long, as no host gets updates during an attempt.
     refound_after_s: float = 900.0
     max_members: int = 7
 
 
 @dataclass(frozen=True)
 class Bootstrap:
-    """Stores ``plan``: a new generation."""
+    """The step that starts a new, empty etcd cluster with one member, by storing ``plan``."""
 
     plan: EtcdPlan
     reason: str
@@ -200,12 +216,12 @@ class Bootstrap:
 
 @dataclass(frozen=True)
 class Secure:
-    """Sets up roles and users and turns authentication on."""
+    """The step that sets up etcd's roles and users, and turns authentication on."""
 
 
 @dataclass(frozen=True)
 class StorePlan:
-    """Stores ``plan``: nothing has to be done in etcd."""
+    """The step that only stores a changed ``plan``, and changes nothing in etcd."""
 
     plan: EtcdPlan
     reason: str
@@ -213,7 +229,7 @@ class StorePlan:
 
 @dataclass(frozen=True)
 class AddLearner:
-    """Adds ``member`` to etcd, then stores ``plan``."""
+    """The step that adds ``member`` to etcd as a learner, which does not vote yet, and then stores ``plan``."""
 
     member: EtcdMember
     plan: EtcdPlan
@@ -221,14 +237,14 @@ class AddLearner:
 
 @dataclass(frozen=True)
 class Promote:
-    """Lets the learner vote, if it has caught up."""
+    """The step that promotes a learner to a voting member, if it has caught up."""
 
     member_id: int
 
 
 @dataclass(frozen=True)
 class Remove:
-    """Removes a member from etcd, then stores ``plan``."""
+    """The step that removes a member from etcd, and then stores ``plan``."""
 
     member_id: int
     plan: EtcdPlan
@@ -237,14 +253,14 @@ class Remove:
 
 @dataclass(frozen=True)
 class Wait:
-    """Nothing can be done right now."""
+    """The result when etcd needs a change that is not possible yet. ``reason`` says what the leader waits for."""
 
     reason: str
 
 
 @dataclass(frozen=True)
 class Settled:
-    """Everything is as it should be."""
+    """The result when the leader has nothing to change in etcd's membership."""
 
 
 #: The names of these classes are values of the label ``step`` of the metric ``pyswarm_etcd_steps_total``.
@@ -254,7 +270,9 @@ EtcdStep = Bootstrap | Secure | StorePlan | AddLearner | Promote | Remove | Wait
 def next_step(
     plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts | None = None
 ) -> EtcdStep:
-    """Returns the one thing to do now."""
+    """Returns the next step that the leader has to take to get a healthy etcd on the managers, such as a bootstrap
+    or the addition of a member. The step is Wait or Settled if there is nothing to do now.
+    """
     limits = limits or EtcdTimeouts()
     if not plan.members:
         return _bootstrap(plan, managers, "there is none yet")
@@ -286,14 +304,19 @@ _ANY: Release = (0, 0)
 
 
 def joins(release: Release, cluster: Release) -> bool:
-    """Whether an etcd can be a member where the oldest one has the release ``cluster``. etcd refuses members newer
-    than itself, and only neighbouring releases understand all of each other's messages."""
+    """Returns whether an etcd of ``release`` can join a cluster whose oldest member has the release ``cluster``.
+    It must be the same release or one minor version newer.
+
+    An etcd refuses to join members that are newer than itself, and only neighbouring releases understand all of
+    each other's messages.
+    """
     return release[0] == cluster[0] and 0 <= release[1] - cluster[1] <= 1
 
 
 def why_without(plan: EtcdPlan, releases: Mapping[str, Release], node_id: str) -> str:
-    """Returns why a manager can have no member of its own under ``plan``, as a text for its user; empty if it
-    can."""
+    """Returns a message for users if a manager runs no etcd member because its etcd is too new for the present
+    members. Returns an empty string in all other cases.
+    """
     own = releases.get(node_id)
     others = [releases[m.node_id] for m in plan.members if m.node_id in releases and m.node_id != node_id]
     if own is None or not others or plan.member(node_id) is not None or own <= min(others):
@@ -313,13 +336,17 @@ def _new_member(plan: EtcdPlan, managers: EtcdHosts, node_id: str) -> EtcdMember
 
 
 def _candidates(managers: EtcdHosts) -> list[str]:
-    """Returns the managers that are alive and can be reached."""
+    """Returns the IDs of the managers that are alive and whose address is known."""
     return [n for n, addr in managers.addrs.items() if addr and n in managers.alive]
 
 
 def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
-    """Founds etcd where its release is the oldest, so that the others can join, and if possible on the leader's
-    own node, which is certainly alive. Nodes where etcd failed are the last resort, in turn."""
+    """Chooses the manager on which a new etcd cluster starts, and returns the Bootstrap step, or Wait if no
+    manager is alive.
+
+    Managers on which etcd has failed come last, the most recent failure last of all. Among the others the oldest
+    release of etcd wins, so that the rest can join. On a tie the leader's own node wins, which is certainly alive.
+    """
     own = managers.releases.get(managers.self_id, _ANY)
     candidates = sorted(
         _candidates(managers),
@@ -334,6 +361,7 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
 
 
 def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
+    """Returns the step that starts the next generation of etcd, with ``node_id`` as its only member."""
     first_member = _new_member(plan, managers, node_id)
     new = msgspec.structs.replace(
         plan,
@@ -346,8 +374,9 @@ def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bo
 
 
 def _reconcile_list(plan: EtcdPlan, health: EtcdHealth) -> EtcdStep | None:
-    """Returns the step by which plan and etcd's list agree again. They differ if a leader was lost after changing
-    one and before storing the other."""
+    """Returns a step that makes the plan and etcd's own list of members agree, or None if they agree. They differ
+    if a leader was lost after changing etcd and before storing the plan.
+    """
     planned = {m.peer_url for m in plan.members}
     listed = {m.peer_url for m in health.members}
     for member in health.members:
@@ -360,7 +389,7 @@ def _reconcile_list(plan: EtcdPlan, health: EtcdHealth) -> EtcdStep | None:
 
 
 def _can_spare(health: EtcdHealth, member: MemberHealth) -> bool:
-    """Whether the other members have a quorum of their own."""
+    """Returns whether etcd keeps its quorum if this member is removed."""
     if member.learner:
         return True
     others = [m for m in health.members if not m.learner and m is not member]
@@ -368,6 +397,7 @@ def _can_spare(health: EtcdHealth, member: MemberHealth) -> bool:
 
 
 def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
+    """Returns the step that removes the first member that has to go and can be spared, or None."""
     by_url = {m.peer_url: m for m in plan.members}
     for seen in health.members:
         planned = by_url[seen.peer_url]
@@ -378,6 +408,7 @@ def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: E
 
 
 def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, limits: EtcdTimeouts) -> str:
+    """Returns why a member has to be removed from etcd, or an empty string if it stays."""
     if planned.node_id not in managers.addrs:
         return "its node is no manager any more"
     if managers.addrs[planned.node_id] not in (planned.addr, ""):
@@ -394,6 +425,9 @@ def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, 
 
 
 def _learner(health: EtcdHealth) -> EtcdStep | None:
+    """Returns the step that promotes etcd's learner, Wait while the learner is not healthy, or None if there is no
+    learner.
+    """
     for member in health.members:
         if member.learner:
             return Promote(member.member_id) if member.healthy else Wait("a learner is starting")
@@ -401,7 +435,11 @@ def _learner(health: EtcdHealth) -> EtcdStep | None:
 
 
 def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
-    """Adds the next member. etcd 3.4 takes one learner at a time, and only while every member is connected."""
+    """Returns the step that gives another manager an etcd member, or None if no manager can get a member now.
+
+    The step is AddLearner, or Bootstrap if that manager's etcd is too old to join. It is Wait while a member is
+    down, as etcd 3.4 takes one learner at a time, and only while every member is connected.
+    """
     if len(plan.members) >= limits.max_members:
         return None
     candidates = sorted(
@@ -425,6 +463,6 @@ def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: Et
         rested_s = managers.failed_for_s.get(node_id, limits.refound_after_s)
         if release < health.release and rested_s >= limits.refound_after_s:
             there, here = (".".join(map(str, each)) for each in (release, health.release))
-            # Founded anywhere else, the next look would find the same.
+            # The bootstrap has to be on this node. On any other, the next check would find the same conflict.
             return _found(plan, managers, node_id, f"the etcd {there} of a manager cannot join one of {here}")
     return None

@@ -1,7 +1,7 @@
-"""Lets workers read the overlay's map out of etcd through a manager.
+"""Lets workers read the overlay map (the desired state of all networks) from etcd through a manager.
 
-etcd itself lets everybody who may read anything also compact the history and make leases. So its members accept
-only managers' certificates, and each manager serves two methods of etcd's protocol beside its own. A worker's
+etcd lets every user that may read anything also compact the history and create leases. So its members accept only
+managers' certificates, and each manager serves etcd's methods Range and Watch beside its own API. A worker's
 client cannot tell the difference. All workers of a manager share one watch (``feed``).
 """
 
@@ -27,7 +27,8 @@ from pyswarm.overlay.etcd.feed import RANGE, WATCH, MapFeed
 RANGE_TIMEOUT_S = 10.0
 #: The most keys in an answer. Clients ask for the rest by themselves.
 MAX_KEYS = 500
-#: A worker has one watch, and for a moment another after its connection broke.
+#: The most watches that one node may have open. A worker has one, and for a moment a second after its connection
+#: broke.
 MAX_WATCHES_EACH = 4
 
 
@@ -38,7 +39,11 @@ else:  # generic only in the type stubs
 
 
 class MapRelay(_Handler):
-    """Serves the map from the member of etcd at ``endpoint()``, which is empty while this manager has none."""
+    """A gRPC handler on a manager that serves etcd's methods Range and Watch to workers, for the overlay's keys
+    only.
+
+    It reads from the etcd member at ``endpoint()``, which is empty while this manager runs no member.
+    """
 
     def __init__(
         self, identity: Identity, endpoint: Callable[[], str], prefix: str = PREFIX, clock: Clock | None = None
@@ -60,7 +65,7 @@ class MapRelay(_Handler):
             await channel.close(None)
 
     def service(self, handler_call_details: Any) -> Any:
-        """The handler of a method; None for all but the two."""
+        """Returns the gRPC handler for etcd's method Range or Watch, and None for any other method."""
         match handler_call_details.method:
             case method if method == RANGE:
                 return grpc.unary_unary_rpc_method_handler(self._range)
@@ -84,7 +89,10 @@ class MapRelay(_Handler):
         return reply
 
     async def _watch(self, messages: AsyncIterator[bytes], context: Any) -> AsyncIterator[bytes]:
-        """One watch for each stream: what the client sends later is not read."""
+        """Serves a worker's Watch call: yields the changes of the whole overlay map from the shared feed.
+
+        Only the first request of the stream is read, so a stream has one watch.
+        """
         first = await anext(messages, b"")
         try:
             request = rpc_pb2.WatchRequest.FromString(first).create_request
@@ -108,14 +116,14 @@ class MapRelay(_Handler):
             self._watches -= Counter([node_id])  # which drops a count of 0
 
     def _current_feed(self, channel: grpc.aio.Channel) -> MapFeed:
-        """The watch that all workers share. The first one opens it."""
+        """Returns the etcd watch that all workers share, and starts a new watch if none is running."""
         if self._feed is None or self._feed.has_ended:
             self._feed = MapFeed(channel, self._root, self._clock)
             self._owner.spawn(self._feed.run(), "feed")
         return self._feed
 
     async def _check(self, asked: Any, context: Any) -> None:
-        """Ends the call unless it is about keys of the map only."""
+        """Aborts the gRPC call with PERMISSION_DENIED unless all requested keys are under the overlay's prefix."""
         last = asked.range_end or asked.key + b"\0"
         if not self._root <= asked.key < last <= prefix_end(self._root):
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")

@@ -24,7 +24,7 @@ NOT_INSTALLED = "etcd is not installed: apt-get install etcd-server"
 _STOP_TIMEOUT_S = 1.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 _STEADY_AFTER_S = 30.0
-#: An etcd that has run this long has probably started well.
+#: After etcd has run for this long, its earlier failures are no longer reported.
 _WELL_AFTER_S = 5.0
 _REPORT_AFTER_FAILURES = 3
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
@@ -34,10 +34,12 @@ _FOLDER = re.compile(r"\d+-\d+")
 
 
 class EtcdRunner:
-    """Starts, restarts and stops etcd according to the last assignment.
+    """Supervises this node's etcd process: starts, restarts and stops it according to the leader's last
+    assignment.
 
-    Data of another generation or incarnation is worthless, so its folder is deleted. Otherwise the folder stays,
-    so that etcd continues where it was when the daemon restarts.
+    The data of an earlier bootstrap (generation) or an earlier attempt to join (incarnation) is worthless, so its
+    directory is deleted. Otherwise the directory stays, so that etcd continues where it was when the daemon
+    restarts.
     """
 
     def __init__(
@@ -76,22 +78,27 @@ class EtcdRunner:
 
     @property
     def trouble(self) -> str:
-        """Why etcd does not run though it should, after several attempts; otherwise empty."""
+        """The reason why etcd does not run, once it has failed several times in a row. It is empty otherwise."""
         runs = self._process is not None and self._clock.monotonic() - self._started_s > _WELL_AFTER_S
         return self._failure if self._failures >= _REPORT_AFTER_FAILURES and not runs else ""
 
     def move(self, addr: str) -> None:
-        """Takes the host's new address, for the next etcd that is started. An assignment follows, as the leader
-        replaces a member whose node has moved."""
+        """Sets the address on which the next etcd process listens, after the host's address has changed. A new
+        assignment will follow, as the leader replaces a member whose node has moved.
+        """
         self._addr = addr
 
     def restart(self) -> None:
-        """Restarts etcd, if it runs: it reads the roots that it trusts only at its start."""
+        """Schedules a restart of etcd, if it runs. Call it when the trusted root certificates have changed, as
+        etcd reads them only at its start.
+        """
         self._outdated = True
         self._changed.set()
 
     def apply(self, assignment: EtcdAssignment | None) -> None:
-        """Runs this from now on; None runs nothing and deletes the data. Returns at once."""
+        """Sets the assignment with which etcd is run from now on, and returns at once. None stops etcd and deletes
+        its data.
+        """
         if self._started and assignment == self._wanted:
             return
         self._wanted = assignment
@@ -121,7 +128,9 @@ class EtcdRunner:
                 await self._failed(wanted, failure)
 
     async def _run_one(self, wanted: EtcdAssignment) -> str:
-        """Runs etcd until the assignment changes (then returns "") or it ends by itself (then returns why)."""
+        """Runs one etcd process until it ends or has to be stopped. Returns why it ended or could not start, or an
+        empty string if a new assignment or `restart` has stopped it.
+        """
         self._started_s, self._outdated = self._clock.monotonic(), False
         try:
             self._tidy(wanted)
@@ -151,6 +160,7 @@ class EtcdRunner:
         return f"etcd ended with code {exited.result()}: {self._last_words()}"
 
     async def _spawn(self, wanted: EtcdAssignment) -> ChildProcess | None:
+        """Starts etcd for this assignment, and returns its process. Returns None if etcd is not installed."""
         if shutil.which(self._installed.program) is None:
             return None
         release = await self._installed.release()
@@ -183,6 +193,7 @@ class EtcdRunner:
             await process.end(_STOP_TIMEOUT_S)
 
     async def _failed(self, wanted: EtcdAssignment, failure: str) -> None:
+        """Records and logs a failure of etcd, and waits for the backoff or for a change of the assignment."""
         self._failures += 1
         self._failure = failure
         log.warning("etcd does not run", reason=failure, attempt=self._failures)
@@ -197,7 +208,7 @@ class EtcdRunner:
         return self._data_dir / "etcd.log"
 
     def _tidy(self, wanted: EtcdAssignment | None) -> None:
-        """Deletes the folders of other generations and incarnations."""
+        """Deletes all data directories of etcd except the directory of the ``wanted`` assignment."""
         self._data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         for folder in self._data_dir.iterdir():
             if _FOLDER.fullmatch(folder.name) and (wanted is None or folder.name != wanted.folder):
@@ -212,7 +223,9 @@ class EtcdRunner:
                     self._rotate_log()
 
     def _rotate_log(self) -> None:
-        """Moves the log's end to a second file. etcd keeps the first one open, so that is emptied in place."""
+        """Copies the end of etcd's log to ``etcd.log.1``, and empties the log. It is emptied in place, as etcd
+        keeps it open.
+        """
         with self._log_file.open("r+b") as file:
             file.seek(-LOG_LIMIT_BYTES, os.SEEK_END)
             newest = file.read(LOG_LIMIT_BYTES)
@@ -221,7 +234,9 @@ class EtcdRunner:
         self._log_file.with_suffix(".log.1").write_bytes(newest)
 
     def _last_words(self) -> str:
-        """Returns the last error that this etcd logged, or else its last line, for people to read."""
+        """Returns the last error that the latest etcd process has logged, or else its last line, for a message to
+        users.
+        """
         try:
             with self._log_file.open("rb") as file:
                 file.seek(max(self._log_start_bytes, self._log_file.stat().st_size - 2000))
@@ -233,8 +248,9 @@ class EtcdRunner:
 
 
 def _needs_restart(running: EtcdAssignment, wanted: EtcdAssignment) -> bool:
-    """Whether a running etcd has to be restarted for a changed assignment. What etcd reads only while its folder
-    is empty does not matter."""
+    """Returns whether a running etcd has to be restarted for a changed assignment, which is so if its data
+    directory or ports differ. etcd reads the other settings only while its directory is empty.
+    """
     return (running.folder, running.client_port, running.peer_port) != (
         wanted.folder,
         wanted.client_port,

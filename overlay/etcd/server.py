@@ -31,14 +31,17 @@ _VERSION = re.compile(r"(?:etcd Version: )?(\d+)\.(\d+)\.")
 
 
 def release_of(text: str) -> Release | None:
-    """Returns the release of a version such as ``3.4.23``, also as ``etcd --version`` prints it; None if it is
-    none."""
+    """Parses the major and minor version from a text such as ``3.4.23``, or from the output of ``etcd --version``.
+    Returns None if the text begins with no version.
+    """
     found = _VERSION.match(text)
     return (int(found[1]), int(found[2])) if found else None
 
 
 class EtcdTLSFiles(msgspec.Struct, frozen=True):
-    """The node's certificate files. etcd reads them at each handshake, so a renewal needs no restart."""
+    """The paths of the CA certificate, node certificate and key that etcd uses. etcd reads the node's certificate
+    and key at each handshake, so a renewal needs no restart.
+    """
 
     ca: str
     cert: str
@@ -46,7 +49,7 @@ class EtcdTLSFiles(msgspec.Struct, frozen=True):
 
 
 class EtcdServerConfig(msgspec.Struct, frozen=True):
-    """One member of the cluster's own etcd."""
+    """The settings from which the command line of one etcd member is built."""
 
     node_id: str
     ip: str
@@ -59,24 +62,24 @@ class EtcdServerConfig(msgspec.Struct, frozen=True):
     """``new`` or ``existing``; like ``initial_cluster`` and ``token`` only read while the data folder is empty."""
     token: str
     sealed: bool = False
-    """Accepts only managers' certificates, until authentication is on."""
+    """Whether the client port accepts only managers' certificates."""
     client_port: int = CLIENT_PORT
     peer_port: int = PEER_PORT
     program: str = BINARY
 
 
 def host_port(ip: str, port: int) -> str:
-    """``IP:PORT``, with brackets where the address needs them."""
+    """Returns ``IP:PORT``, with brackets around an IPv6 address."""
     return f"[{ip}]:{port}" if ":" in ip else f"{ip}:{port}"
 
 
 def url_of(ip: str, port: int) -> str:
-    """``https://IP:PORT``."""
+    """Returns ``https://IP:PORT``."""
     return f"https://{host_port(ip, port)}"
 
 
 def _flags_of(release: Release | None) -> tuple[str, ...]:
-    """Returns the options whose names differ between releases. An unknown release is treated like the newest."""
+    """Returns the options of etcd that differ between releases. An unknown release is treated like the newest."""
     if release is not None and release < _WITHOUT_V2:
         return (
             "--experimental-peer-skip-client-san-verification=true",
@@ -88,11 +91,13 @@ def _flags_of(release: Release | None) -> tuple[str, ...]:
 
 
 def etcd_argv(config: EtcdServerConfig, release: Release | None) -> list[str]:
-    """Returns the command line. With it, the kernel kills etcd when the process that started it is gone.
+    """Returns the command line that starts an etcd member. With it, the kernel kills etcd when its parent process
+    is gone.
 
-    ``--unsafe-no-fsync`` is not used although the data could be filled in again. After a power cut a member could
-    come back without entries that it had acknowledged, and outvote the one that has them. The leader, which writes
-    only differences, would never notice. A *lost* etcd is noticed and refilled; one that lost some entries is not.
+    ``--unsafe-no-fsync`` is not used, although the data could be written again. After a power cut, a member could
+    come back without entries that it had acknowledged, and outvote the member that has them. The leader, which
+    writes only differences, would never notice. An etcd that is lost entirely is noticed and refilled, but an etcd
+    that lost some entries is not.
     """
     client_url = url_of(config.ip, config.client_port)
     peer_url = url_of(config.ip, config.peer_port)

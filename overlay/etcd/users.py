@@ -1,8 +1,10 @@
-"""Access rights in etcd: each node is a user, identified by its certificate's CN, without a password.
+"""Manages access rights in etcd. Each node is a user, identified by its certificate's CN, without a password.
 
-Managers may write the keys under our prefix and are root, because the leader administers members and users.
-Workers may read those keys, but only from members that managers of the first release run. The others accept no
-worker, as etcd would let it compact the history and make leases (``relay``).
+- Managers may write the keys under the overlay's prefix. They are also root, because the leader administers
+  members and users.
+- Workers may read those keys, but only members run by managers of pyswarm's first release accept a worker's
+  connection. Later releases do not, as etcd would let the worker compact the history and create leases. Workers
+  read through a manager instead (``relay``).
 """
 
 from collections.abc import Mapping
@@ -23,7 +25,9 @@ def roles_of(role: str) -> tuple[str, ...]:
 
 
 class UserDirectory:
-    """Keeps etcd's users equal to the cluster's nodes. There is one for each leadership and generation of etcd."""
+    """Keeps etcd's users equal to the cluster's nodes, each with the etcd roles of a manager or worker. Each
+    leader makes a new instance for each bootstrap of etcd.
+    """
 
     def __init__(self, admin: EtcdAdmin, prefix: str = PREFIX) -> None:
         self._admin = admin
@@ -41,7 +45,9 @@ class UserDirectory:
         await self._admin.enable_auth()
 
     async def ensure(self, roles: Mapping[str, str]) -> None:
-        """Makes the users exactly ``roles`` (node id -> ``manager`` or ``worker``)."""
+        """Adds, changes and removes etcd users, so that beside root there is exactly one for each node in
+        ``roles`` (node ID -> ``manager`` or ``worker``).
+        """
         if self._known is None:
             # The roles of existing users are unknown at first; after this only differences cause calls.
             present = await self._admin.users()

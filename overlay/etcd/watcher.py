@@ -51,10 +51,11 @@ def _former_name(name: str) -> str:
 
 
 class EtcdWatcher:
-    """Owns ``client``; calls ``on_state`` with the whole state after each burst of changes.
+    """Watches the overlay's keys in etcd, and calls ``on_state`` with the whole desired state after each burst of
+    changes. It closes ``client`` when it stops.
 
-    The last state stays in effect while etcd is lost, and while a wiped etcd is not completely filled again:
-    nothing is called then. Nor is it for a state that equals the last one delivered.
+    ``on_state`` is not called while etcd is unreachable or is being refilled after a wipe, so the last state stays
+    in effect. Nor is it called for a state that equals the last state delivered.
     """
 
     def __init__(
@@ -87,7 +88,9 @@ class EtcdWatcher:
         await self._client.close()
 
     def set_endpoints(self, endpoints: Sequence[str]) -> None:
-        """Uses these endpoints from now on; without any, keeping the last known state."""
+        """Switches the watch to these etcd endpoints, in the background. With an empty list, the last known state
+        stays in effect.
+        """
         self._tasks.spawn(self._client.set_endpoints(endpoints), "endpoints")
 
     def set_identity(self, identity: Identity) -> None:
@@ -95,6 +98,7 @@ class EtcdWatcher:
         self._tasks.spawn(self._client.set_tls(EtcdTLS.of_identity(identity)), "identity")
 
     async def _follow(self) -> None:
+        """Applies everything that etcd reports to the local copy, until it is cancelled."""
         async with aclosing(
             follow(self._client, self._keys.root, self._clock, self._metrics.connected.set)
         ) as steps:
@@ -111,6 +115,9 @@ class EtcdWatcher:
                 self._metrics.invalid.set(self._mirror.invalid_total)
 
     async def _deliver(self) -> None:
+        """Calls ``on_state`` after each burst of changes that leaves a new and complete state, until it is
+        cancelled.
+        """
         while True:
             await self._dirty.wait()
             await self._clock.sleep(_COALESCE_S)

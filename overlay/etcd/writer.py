@@ -18,8 +18,8 @@ from pyswarm.overlay.etcd.model import EntryKey, OverlayState
 
 log = get_logger("etcd")
 _BATCH_OPS = 98  # with the keys ``fence`` and ``synced`` 100; etcd's own limit is 128
-#: etcd refuses requests above 1.5 MiB. The largest entry, of a service with all the ports and aliases that it may
-#: have, is far smaller than the rest.
+#: The most bytes in one transaction. etcd refuses requests above 1.5 MiB, and the margin is far larger than the
+#: largest entry, that of a service with all the ports and aliases that it may have.
 _BATCH_BYTES = 1024 * 1024
 #: What an entry takes up in a request beside its key and value.
 _OVERHEAD_BYTES = 32
@@ -29,7 +29,9 @@ Op = tuple[bytes, bytes | None]
 
 
 class SyncResult(msgspec.Struct, frozen=True):
-    """How many entries were written and deleted. ``reported``: hosts report when they have applied that."""
+    """The result of one sync to etcd: how many entries were written and deleted. ``reported`` tells whether the
+    key ``synced`` was written, so that hosts will report when they have applied this state.
+    """
 
     puts: int = 0
     deletes: int = 0
@@ -46,19 +48,19 @@ class EtcdWriter:
         self._fence_held = False
 
     def invalidate(self) -> None:
-        """Has the next sync read everything again."""
+        """Forgets what etcd is believed to hold, so that the next sync reads all keys again."""
         self._written = None
 
     async def sync(
         self, state: OverlayState, fence: Fence, *, changed: Iterable[EntryKey] | None = None, ask: bool = False
     ) -> SyncResult:
-        """Makes etcd hold ``state``.
+        """Writes and deletes keys in etcd so that it holds ``state``, and returns how many.
 
-        The first sync, and each one after an error, reads what etcd really holds. The others compare only the
-        entries in ``changed``, if that is given. With ``ask``, hosts report when they have applied the state; if
-        nothing has changed they are not asked.
+        The first sync, and each sync after an error, reads what etcd really holds. Other syncs compare only the
+        entries in ``changed``, if that is given. With ``ask``, hosts are asked to confirm when they have applied
+        the state, unless nothing has to be written.
 
-        Raises EtcdFenced when a newer leader has written; other errors are worth another try.
+        Raises EtcdFenced if a newer leader has written. Other errors are worth a retry.
         """
         full = self._written is None
         have = self._written if self._written is not None else await self._read(fence)
@@ -95,6 +97,7 @@ class EtcdWriter:
         return SyncResult(len(puts), len(deletes), reported=bool(ops))
 
     async def _read(self, fence: Fence) -> dict[bytes, bytes]:
+        """Returns all entries that etcd holds. Raises EtcdFenced if a newer leader has written."""
         listing = await self._client.list(self._keys.root)
         held = next((kv.value for kv in listing.kvs if kv.key == self._keys.fence), None)
         self._fence_held = held is not None
@@ -102,6 +105,9 @@ class EtcdWriter:
         return {kv.key: kv.value for kv in listing.kvs if self._keys.is_entry(kv.key)}
 
     async def _write(self, ops: list[Op], fence: Fence) -> None:
+        """Applies ``ops`` in one transaction, and stores ``fence`` with them. Raises EtcdFenced if a newer leader
+        has written, and EtcdUnavailable if etcd was emptied or changed by somebody else.
+        """
         term, index = fence
         puts = [(k, v) for k, v in ops if v is not None]
         puts.append((self._keys.fence, encode_fence(fence)))
@@ -116,6 +122,9 @@ class EtcdWriter:
         raise EtcdUnavailable("etcd was emptied or written by someone else; reading it again")
 
     def _check(self, held: bytes | None, fence: Fence) -> None:
+        """Raises EtcdFenced if the fence that etcd holds is newer than ``fence``, and EtcdError if it is
+        malformed.
+        """
         if held is None:
             return
         holder = decode_fence(held)

@@ -13,9 +13,9 @@ from typing import Any
 from pyswarm.overlay.forwarder import control
 from pyswarm.overlay.forwarder.switch import Switch
 
-#: Longer than it takes to replace a device.
+#: How long the forwarder stays without a device before it ends. This is longer than it takes to replace a device.
 _IDLE_TIMEOUT_S = 2.0
-#: No frame is forwarded while a request is read.
+#: The timeout of a control request. It is short, as no frame is forwarded while a request is read.
 _REQUEST_TIMEOUT_S = 2.0
 
 
@@ -24,6 +24,7 @@ def _mac_bytes(text: str) -> bytes:
 
 
 def _execute(switch: Switch, request: object) -> Any:
+    """Carries out one control request, and returns its result. Raises ValueError or OSError."""
     switch.forget_deleted()
     match request:
         case ["devices"]:
@@ -44,6 +45,7 @@ def _execute(switch: Switch, request: object) -> Any:
 
 
 def _serve(switch: Switch, listener: socket.socket) -> None:
+    """Accepts one connection on the control socket, and answers its request if the peer is trusted."""
     with contextlib.suppress(OSError), listener.accept()[0] as connection:
         if control.trusted_pid(connection) is None:
             return
@@ -56,7 +58,11 @@ def _serve(switch: Switch, listener: socket.socket) -> None:
 
 
 def main() -> None:
-    """Forwards until no device is left. Whoever started it reads standard error until it is closed."""
+    """Forks into the background, listens on the control socket, and forwards frames until no device is left.
+
+    The process that started it reads standard error until that is closed, to learn whether the start has
+    succeeded.
+    """
     if os.fork():
         return
     listener = socket.socket(socket.AF_UNIX)

@@ -1,7 +1,9 @@
-"""Asks the forwarder of the calling thread's network namespace, as netlink asks the kernel. Blocking.
+"""The client of the UDP forwarder, the process that does VXLAN for a kernel that cannot. It reaches the forwarder
+of the calling thread's network namespace. Blocking.
 
 The forwarder needs no supervisor of its own. Its devices vanish when it ends, the kernel reports that, and the
-pass that recreates them starts another. One that does not answer is killed, with the same result.
+pass that recreates them starts another forwarder. A forwarder that does not answer is killed, with the same
+result.
 """
 
 import contextlib
@@ -27,8 +29,9 @@ class _NotRunning(OverlayError):
 
 
 def devices() -> dict[int, TapParams]:
-    """Returns the settings of each device by its index; none if no forwarder runs. By then, the UDP port of
-    deleted devices is free."""
+    """Returns the settings of each TAP device of the forwarder by its index, or nothing if no forwarder runs. When
+    it returns, the forwarder has closed the UDP ports that only deleted devices used.
+    """
     try:
         found = _ask("devices")
     except _NotRunning:
@@ -37,8 +40,9 @@ def devices() -> dict[int, TapParams]:
 
 
 def create(name: str, params: TapParams, mac: str) -> None:
-    """Creates a TAP device, with any MAC if ``mac`` is empty. Starts the forwarder if necessary. Raises
-    OverlayError."""
+    """Asks the forwarder to create a TAP device, and starts the forwarder if necessary. With an empty ``mac``, the
+    kernel chooses the MAC. Raises OverlayError.
+    """
     request = ("create", name, params.vni, params.local, params.port, mac)
     try:
         _ask(*request)
@@ -48,16 +52,23 @@ def create(name: str, params: TapParams, mac: str) -> None:
 
 
 def fdb(index: int) -> dict[str, str]:
-    """Returns the host of each MAC on a device. Raises OverlayError."""
+    """Returns the forwarding table (FDB) of a TAP device: the address of the remote host for each MAC. Raises
+    OverlayError.
+    """
     return dict(_ask("fdb", index))
 
 
 def change_fdb(index: int, entries: Mapping[str, str | None]) -> None:
-    """Sets the host of each MAC on a device; None removes its entry. Raises OverlayError."""
+    """Changes the forwarding table (FDB) of a TAP device. ``entries`` has the address of the remote host for each
+    MAC, or None to remove that MAC. Raises OverlayError.
+    """
     _ask("change fdb", index, entries)
 
 
 def _ask(*request: object) -> Any:
+    """Sends one request to the forwarder, and returns its result. Kills a forwarder that does not answer in time.
+    Raises OverlayError.
+    """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(TIMEOUT_S)
         if connection.connect_ex(control.ADDRESS) or (pid := control.trusted_pid(connection)) is None:

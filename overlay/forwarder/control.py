@@ -15,8 +15,11 @@ _CREDENTIALS = struct.Struct("=iII")  # pid, uid, gid
 
 
 def trusted_pid(connection: socket.socket) -> int | None:
-    """Returns the process at the other end. None if it is another user's, or in a container, which may share the
-    host's network."""
+    """Returns the ID of the process at the other end of a Unix socket, or None if that process is not trusted.
+
+    It is not trusted if it belongs to another user or to another PID namespace. A container may share the host's
+    network, and could then reach the socket.
+    """
     pid, uid, _ = _CREDENTIALS.unpack(
         connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     )
@@ -28,12 +31,12 @@ def trusted_pid(connection: socket.socket) -> int | None:
 
 
 def send(connection: socket.socket, message: object) -> None:
-    """Sends this end's only message."""
+    """Sends a message as JSON and shuts the connection down for writing, as each end sends only one message."""
     connection.sendall(json.dumps(message).encode())
     connection.shutdown(socket.SHUT_WR)
 
 
 def receive(connection: socket.socket) -> Any:
-    """Returns the other end's message. Raises ValueError if it is incomplete."""
+    """Reads the peer's only message, and returns it decoded from JSON. Raises ValueError if it is incomplete."""
     with connection.makefile("rb") as stream:
         return json.load(stream)

@@ -29,12 +29,16 @@ _SEGMENT_BYTES = 536
 
 
 def vxlan_header(vni: int) -> bytes:
-    """Returns the header of every frame of this VNI (RFC 7348)."""
+    """Returns the eight bytes of the VXLAN header for this VNI (RFC 7348)."""
     return struct.pack("!II", 0x08000000, vni << 8)
 
 
 def virtio_header(frame: memoryview) -> bytes:
-    """Returns the header with which a received frame is written to a TAP device, whatever the frame contains."""
+    """Returns the virtio header with which a received frame is written to a TAP device. It tells the kernel
+    whether the frame's checksum still has to be finished, and whether the frame may need segmenting.
+
+    A malformed frame raises no error, and gets the header that says that nothing is left to do.
+    """
     if len(frame) < _IPV4_HEADER.size:
         return COMPLETE
     (ether_type,) = _ETHER_TYPE.unpack_from(frame)

@@ -20,16 +20,19 @@ _SIOCSIFHWADDR, _ARPHRD_ETHER = 0x8924, 1
 _IFF_TAP, _IFF_NO_PI, _IFF_VNET_HDR, _IFF_TUN_EXCL = 0x0002, 0x1000, 0x4000, 0x8000
 _IFREQ = struct.Struct("=16sH22s")
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _IP_MTU_DISCOVER, _IP_PMTUDISC_DONT = 32, 33, 10, 0
-#: Also for sending: packets for a host that is down stay charged to the socket until its ARP requests time out.
+#: The size of a UDP socket's buffers. The send buffer is large too, as packets for a host that is down stay
+#: charged to the socket until its ARP requests time out.
 _SOCKET_BUFFER_BYTES = 4 << 20
 _MAX_PACKET_BYTES = 1 << 17
-#: Frames from one source before the others get their turn.
+#: How many frames are read from one device or socket before the others get their turn.
 _BATCH = 64
 
 
 @dataclass
 class Tap:
-    """A TAP device. ``fdb`` has the host of each MAC."""
+    """A TAP device of the forwarder. ``local`` is the address and port of its UDP socket, and ``fdb`` has the
+    address and port of the remote host for each MAC.
+    """
 
     fd: int
     vni: int
@@ -39,14 +42,20 @@ class Tap:
 
 @dataclass
 class _Port:
-    """A UDP socket, and its devices' descriptors by VXLAN header."""
+    """A UDP socket for VXLAN, with the file descriptors of the TAP devices that share it, by their VXLAN
+    headers.
+    """
 
     socket: socket.socket
     taps: dict[bytes, int] = field(default_factory=dict)
 
 
 class Switch:
-    """Accepts frames only from hosts that some FDB entry leads to. The mesh's device has one for every host."""
+    """Forwards Ethernet frames between local TAP devices and other hosts, as VXLAN over UDP.
+
+    It accepts frames only from hosts that some FDB entry leads to. The routing mesh's device has an entry for
+    every host.
+    """
 
     def __init__(self) -> None:
         #: By interface index.
@@ -58,12 +67,14 @@ class Switch:
         self._buffer = memoryview(bytearray(_MAX_PACKET_BYTES))
 
     def watch(self, fd: int, handler: Callable[[], None]) -> None:
-        """Has `poll` call ``handler`` when ``fd`` is readable."""
+        """Registers ``handler``, which `poll` calls whenever ``fd`` is readable."""
         self._poller.register(fd, select.EPOLLIN)
         self._handlers[fd] = handler
 
     def poll(self, timeout_s: float | None) -> bool:
-        """Handles what is readable. Returns False if nothing was within the timeout."""
+        """Waits until a registered descriptor is readable, and calls the handlers of the readable descriptors.
+        Returns False if the timeout passed without an event.
+        """
         events = self._poller.poll(timeout_s)
         for fd, _ in events:
             if (handler := self._handlers.get(fd)) is not None:
@@ -71,7 +82,9 @@ class Switch:
         return bool(events)
 
     def create(self, name: str, vni: int, local: Endpoint, mac: bytes) -> None:
-        """Creates a device, which exists until it is deleted or this process ends. Raises OSError."""
+        """Creates a TAP device for a VNI, whose frames use a UDP socket at ``local``. The device exists until it
+        is deleted or this process ends. Raises OSError.
+        """
         header = vxlan_header(vni)
         with contextlib.ExitStack() as undo:
             undo.callback(self._close_unused_ports)
@@ -90,7 +103,9 @@ class Switch:
         self.watch(fd, partial(self._send, tap, header, port.socket))
 
     def change_fdb(self, tap: Tap, entries: Mapping[bytes, str | None]) -> None:
-        """Sets the host of each MAC; None removes its entry."""
+        """Changes the forwarding table (FDB) of a TAP device. ``entries`` has the address of the remote host for
+        each MAC, or None to remove that MAC.
+        """
         for mac, host in entries.items():
             if (before := tap.fdb.pop(mac, None)) is not None:
                 self._entries_by_host[before[0]] -= 1
@@ -140,6 +155,9 @@ class Switch:
         del self._handlers[fd]
 
     def _send(self, tap: Tap, header: bytes, udp: socket.socket) -> None:
+        """Reads a batch of frames from a TAP device, and sends each to the host that the FDB has for its
+        destination MAC.
+        """
         buffer = self._buffer
         for _ in range(_BATCH):
             try:
@@ -160,6 +178,7 @@ class Switch:
                 continue  # no route or no room: the frame is lost, as on any link
 
     def _receive(self, port: _Port) -> None:
+        """Reads a batch of VXLAN packets from a UDP socket, and writes each frame to the TAP device of its VNI."""
         buffer = self._buffer
         for _ in range(_BATCH):
             try:

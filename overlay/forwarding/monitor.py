@@ -23,16 +23,21 @@ from pyswarm.overlay.mesh.routing import (
 )
 from pyswarm.overlay.types.network import Entries, EntryEvent, is_overlay_bridge, is_vxlan_device
 
-#: In the description of a bridge, not in that of its ports.
+#: An attribute that occurs in the link message of a bridge, but not in those of its ports.
 _IS_BRIDGE = rtnetlink.attr(rtnetlink.IFLA_INFO_KIND, b"bridge\0")
-#: An interface also leaves its bridge when it is removed, which the kernel reports a little later.
+#: The wait before an interface that left its bridge is put back. An interface also leaves its bridge when it is
+#: removed, which the kernel reports a little later.
 _REMOVAL_S = 0.2
-#: After forwarding was turned off for all devices, it may be about to be allowed for some.
+#: The wait before a repair, after IP forwarding was turned off for all devices. Somebody may be about to allow it
+#: for some of them.
 _CLOSING_S = 0.5
 
 
 class WatchedDevices:
-    """What is in place on which device, by index, as of the last pass."""
+    """The FDB and neighbour entries that the last reconciliation left on each VXLAN port and bridge, by interface
+    index. The monitor compares kernel notifications with them. ``all_bridges`` has the indexes of all bridges that
+    the host had then.
+    """
 
     def __init__(self) -> None:
         self.ports: dict[int, Entries] = {}
@@ -41,7 +46,9 @@ class WatchedDevices:
 
 
 class Monitor(KernelNotifications):
-    """Calls ``on_change`` when the kernel differs from what is wanted. Runs on the event loop."""
+    """Listens to the kernel's notifications about devices, FDB and neighbour entries, and routing. Calls
+    ``on_change`` when one shows that the kernel may differ from the desired state. Runs on the event loop.
+    """
 
     _subject = "network devices"
 
@@ -56,7 +63,7 @@ class Monitor(KernelNotifications):
         )
 
     def watch(self, watched: WatchedDevices) -> None:
-        """Compares reports with this from now on."""
+        """Sets the entries with which later kernel notifications are compared."""
         self._watched = watched
 
     def _matters(self, data: bytes) -> bool:
@@ -89,6 +96,9 @@ class Monitor(KernelNotifications):
         return kind == rtnetlink.RTM_NEWLINK and index not in self._watched.all_bridges and _IS_BRIDGE in data
 
     def _port_left(self, index: int) -> None:
+        """Notes that an interface has left its bridge, and calls ``on_change`` a moment later unless the interface
+        was removed meanwhile.
+        """
         self._off_bridge.add(index)
         if self._loop is not None:
             self._loop.call_later(_REMOVAL_S, self._check_port, index)
@@ -99,6 +109,9 @@ class Monitor(KernelNotifications):
             self._on_change()
 
     def _entry_matters(self, data: bytes, present: bool, start: int, end: int) -> bool:
+        """Returns whether a notification about an FDB or neighbour entry contradicts what its device should
+        have.
+        """
         family, index, state, flags, attrs = rtnetlink.neighbour(data, start, end)
         devices = {rtnetlink.AF_BRIDGE: self._watched.ports, socket.AF_INET: self._watched.bridges}
         if (entries := devices.get(family, {}).get(index)) is None:

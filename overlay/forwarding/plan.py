@@ -1,18 +1,19 @@
-"""Compares the cluster's desired state with this kernel, and returns the operations that close the gap.
+"""Compares the desired state of the networks with this host's kernel, and returns the operations that remove the
+differences.
 
-Pure, and without memory: each call compares everything. Applying only changes would be cheaper and wrong, because
-an entry that was missed once (a stale neighbour, a mapping of a container that moved) black-holes its address for
-good.
+Pure, and without memory. `plan_network` compares everything. `plan_changes` is a shortcut between two desired
+states, and is not enough by itself: an entry that was missed once, such as a stale neighbour of a container that
+has moved, would black-hole its address for good.
 
-What a network consists of in the kernel, and who owns it:
+In the kernel, a network consists of:
 
-* ``pswb<vni>``, a bridge, made and removed by the engine. Ours on it: the permanent neighbours, and that it is up
-  and does not send frames through iptables. The engine does not check whether it still exists with all containers
-  on it; so we do.
+* ``pswb<vni>``, a bridge that the engine makes and removes. The overlay owns its permanent neighbours, keeps it
+  up, and keeps its frames out of iptables. The overlay also checks that the bridge still exists and has all
+  containers on it, as the engine does not.
 * The path from that bridge to the containers of other hosts, which the transport plans.
 
-A network that etcd does not list (no state yet, or an etcd that is being refilled) keeps the entries it has: a
-lack of information is no reason to cut containers off.
+A network that etcd does not list keeps the entries that it has. That happens before the first state and while etcd
+is being refilled, and a lack of information is no reason to cut containers off.
 """
 
 import ipaddress
@@ -58,10 +59,11 @@ _MADE_NOW = -1
 
 
 def _holders(endpoints: Iterable[EndpointEntry], subnet: str) -> dict[str, tuple[EndpointEntry, str]]:
-    """Returns who holds each address, with its MAC.
+    """Returns, for each address in the subnet, the endpoint that has it and that endpoint's MAC. Endpoints with an
+    invalid address or MAC are left out.
 
-    Two endpoints with one address must not happen. While it does, as between two writes to etcd, a ready one wins,
-    and among equals every host chooses the same one.
+    Two endpoints must not have the same address. While they do, as between two writes to etcd, a ready endpoint
+    wins, and among equals every host chooses the same endpoint.
     """
     network = ipaddress.ip_network(subnet, strict=False)
     first, last = network.network_address.packed, network.broadcast_address.packed
@@ -79,7 +81,9 @@ def _holders(endpoints: Iterable[EndpointEntry], subnet: str) -> dict[str, tuple
 def remote_entries(
     endpoints: Iterable[EndpointEntry], network: LocalNetwork, node_id: str, peers: Mapping[str, str]
 ) -> Entries:
-    """Returns the entries that a host needs for ``network``: one for each container on one of its ``peers``."""
+    """Returns the FDB and neighbour entries that the host ``node_id`` needs to reach a network's containers on
+    other hosts. ``peers`` has the tunnel destination of each reachable host, by node ID.
+    """
     fdb: dict[str, str] = {}
     neighbours: dict[str, str] = {}
     local_macs: set[str] = set()
@@ -102,7 +106,9 @@ def desired_networks(
     underlay: Underlay,
     transports: Transports,
 ) -> list[DesiredNetwork]:
-    """Returns the desired state of each attached network. Without a cluster state, the entries are None."""
+    """Returns the desired kernel state of each attached network. Its ``entries`` are None if there is no cluster
+    state, or if that state does not list the network.
+    """
     networks = sorted(attached, key=lambda n: n.vni)
     by_network: dict[str, list[EndpointEntry]] = {n.network_id: [] for n in networks}
     for endpoint in state.endpoints.values() if state is not None else ():
@@ -131,11 +137,14 @@ def desired_networks(
 
 
 def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> dict[str, str]:
+    """Returns the address of each endpoint on a node, by its MAC."""
     return {mac: each.addr for each in endpoints if each.node_id == node_id and (mac := normal_mac(each.mac))}
 
 
 def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
-    """Returns the operations that bring one network to its desired state; none when it is there."""
+    """Returns the operations that bring one network from the kernel's state ``have`` to the desired state
+    ``want``. The list is empty if they agree.
+    """
     if have.bridge is None:
         return _plan_without_bridge(want, have, transport)
     ops: list[NetworkOp] = []
@@ -149,8 +158,12 @@ def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport
 
 
 def plan_changes(before: DesiredNetwork, want: DesiredNetwork, transport: Transport) -> list[NetworkOp] | None:
-    """Returns the operations that bring a network from one desired state, which is in place, to another. None if
-    they differ in more than entries: then the kernel has to be looked at."""
+    """Returns the operations that change a network's FDB and neighbour entries from the applied state ``before``
+    to ``want``, without reading the kernel.
+
+    Returns None if the entries of either state are unknown, or if more than the entries differs. The caller then
+    has to compare with the kernel.
+    """
     if before.entries is None or want.entries is None:
         return None
     if msgspec.structs.replace(before, entries=want.entries, here=want.here) != want:
@@ -159,10 +172,11 @@ def plan_changes(before: DesiredNetwork, want: DesiredNetwork, transport: Transp
 
 
 def new_holders(ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: DesiredNetwork) -> dict[str, str]:
-    """Returns the addresses that have just got a MAC, each with that MAC: those of other hosts' containers for
-    which ``ops`` make a neighbour, and those of this host's that are new since ``before``.
+    """Returns the addresses that have just got a new MAC, each with that MAC, so that they can be announced by
+    ARP. These are the remote containers for which ``ops`` add a neighbour entry, and the local containers that are
+    new since ``before``.
 
-    This host's containers may remember an earlier MAC, and would send to it for up to 50 s.
+    Without an announcement, this host's containers could remember an earlier MAC, and send to it for up to 50 s.
     """
     if not want.here or want.entries is None:
         return {}
@@ -173,7 +187,10 @@ def new_holders(ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: D
 
 
 def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
-    """Makes the bridge again. The engine had made it, or would have reported an error, so it was removed since."""
+    """Returns the operations that recreate a network's missing bridge, and then set up the rest of the network.
+
+    The engine had made the bridge, or it would have reported an error, so somebody has removed it since.
+    """
     prefix_length = ipaddress.ip_network(want.network.subnet, strict=False).prefixlen
     addr = f"{want.network.gateway}/{prefix_length}"
     made = BridgeLink(want.bridge, _MADE_NOW, up=True)
@@ -182,8 +199,9 @@ def _plan_without_bridge(want: DesiredNetwork, have: KernelNetwork, transport: T
 
 
 def plan_removal(network_vni: int, have: KernelNetwork) -> list[NetworkOp]:
-    """Returns the operations that remove one network's data plane. The engine removes the bridge, unless it is one
-    that we have made."""
+    """Returns the operations that remove one network's VXLAN device and entries. They delete the bridge only if
+    the overlay has recreated it; otherwise the engine does.
+    """
     bridge = bridge_name(network_vni)
     ops: list[NetworkOp] = []
     if have.bridge is not None and have.bridge.alias.startswith(ALIAS_PREFIX):
@@ -198,13 +216,15 @@ def plan_removal(network_vni: int, have: KernelNetwork) -> list[NetworkOp]:
 def stray_devices(
     links: Iterable[VxlanLink], attached: Iterable[LocalNetwork], keep_network_ids: Iterable[str]
 ) -> list[DeleteLink]:
-    """Returns the removal of our VXLAN devices that belong to no network of this host."""
+    """Returns the operations that delete pyswarm's VXLAN devices of networks that are neither attached nor in
+    ``keep_network_ids``.
+    """
     names = {vxlan_name(n.vni) for n in attached}
     aliases = {ALIAS_PREFIX + network_id for network_id in keep_network_ids}
     return [
         DeleteLink(link.name)
         for link in links
-        # Both name and mark: somebody else's device may be called pswv7 too.
+        # Both name and alias must match, as somebody else's device may be called pswv7 too.
         if is_vxlan_device(link.name)
         and link.alias.startswith(ALIAS_PREFIX)
         and link.name not in names
@@ -215,11 +235,12 @@ def stray_devices(
 def repairs_among(
     ops: Iterable[NetworkOp], before: DesiredNetwork | None, want: DesiredNetwork
 ) -> list[NetworkOp]:
-    """Returns the operations that undo an outside change, given what was in place after the last pass.
+    """Returns those of ``ops`` that undo a change made by somebody else, and do not just apply a new desired
+    state. ``before`` is what the last pass applied.
 
-    Something that was in place and has to be added was removed from outside; something that was not in place and
-    has to be removed was added from outside. Devices, once in place, change only from outside or with the
-    underlay. A recreated device counts as one repair, whatever entries it held.
+    If something was applied and has to be added again, somebody has removed it. If something was not applied and
+    has to be removed, somebody has added it. Otherwise devices change only with the host's data-path interface. A
+    recreated device counts as one repair, whatever entries it held.
     """
     if before is None:
         return []
@@ -235,6 +256,9 @@ def repairs_among(
 
 
 def _is_repair(op: NetworkOp, entries: Entries, same_device: bool) -> bool:
+    """Returns whether an operation restores what the last pass had applied: its ``entries``, or the settings of an
+    unchanged device.
+    """
     match op:
         case PutFdbSelf(mac=mac, dst=dst):
             return entries.fdb.get(mac) == dst
@@ -251,9 +275,10 @@ def _is_repair(op: NetworkOp, entries: Entries, same_device: bool) -> bool:
 
 
 def contradicts(event: EntryEvent, want: Mapping[str, str]) -> bool:
-    """Whether the kernel's report differs from what is wanted, so that there is something to repair.
+    """Returns whether a kernel notification about an FDB or neighbour entry differs from the wanted entries, so
+    that a repair is needed.
 
-    Our own changes are reported too, and agree with what is wanted.
+    The overlay's own changes are reported too, but agree with the wanted entries.
     """
     wanted = want.get(event.key)
     if not event.present:

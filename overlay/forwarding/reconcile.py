@@ -1,8 +1,8 @@
-"""One pass over the networks of this host: reads the kernel, plans, and applies the changes. Runs in a worker
-thread.
+"""Reconciles the networks of this host: reads the kernel, plans, and applies the changes. Runs in a worker thread.
 
-It remembers what the last pass applied. That tells repairs from changes of the desired state, and lets it
-follow such changes without reading the kernel."""
+The reconciler remembers what the last pass applied. That lets it tell repairs from changes of the desired state,
+and apply such changes without reading the kernel.
+"""
 
 import socket
 from collections.abc import Callable, Iterable
@@ -42,7 +42,9 @@ from pyswarm.overlay.types.network import (
 
 
 class NetworkOutcome(msgspec.Struct):
-    """The result of a pass."""
+    """The result of reconciling this host's networks once: how many operations were applied, what was repaired,
+    and what failed.
+    """
 
     operations: int = 0
     repairs: int = 0
@@ -55,7 +57,9 @@ class NetworkOutcome(msgspec.Struct):
 
 
 class Reconciler:
-    """Compares and repairs. Not thread-safe: one thread at a time."""
+    """Keeps the bridges, VXLAN devices, FDB and neighbour entries and routes of this host's networks equal to the
+    desired state. Blocking, and for one thread at a time.
+    """
 
     def __init__(self, node_id: str, underlay_addr: str, transports: Callable[[], Transports]) -> None:
         self._node_id = node_id
@@ -65,21 +69,25 @@ class Reconciler:
         self._applied: dict[str, DesiredNetwork] = {}
         self._indexes: dict[str, tuple[int, int]] = {}  # network id -> (port, bridge)
         self._bridges: frozenset[int] = frozenset()
-        self._underlay: Underlay | None = None  # at the last look
+        self._underlay: Underlay | None = None  # as of the last comparison with the kernel
         self._announcer = Announcer()
 
     def close(self) -> None:
-        """Frees what it holds; everything stays in place."""
+        """Closes the socket for ARP announcements. The networks stay in the kernel."""
         self._announcer.close()
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address; the next pass recreates the devices with it."""
+        """Sets this host's new data-path address. The next pass recreates the VXLAN devices with it."""
         self._underlay_addr = underlay_addr
         self._underlay = None
 
     def follow(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
-        """Brings ``networks`` to a new desired state, from what the last pass has left. Compares them only if that
-        is not known, or if more than entries is to change."""
+        """Applies a new desired state to ``networks`` by writing only the entries that differ from the last pass,
+        and returns the outcome.
+
+        It falls back to a full comparison with the kernel (`run`) if the last applied state is unknown, if more
+        than entries has changed, or if the kernel refuses an entry.
+        """
         networks = list(networks)
         changes = self._changes(state, networks)
         if changes is None:
@@ -100,7 +108,9 @@ class Reconciler:
         return NetworkOutcome(operations=len(ops), clamped=clamped)
 
     def _announce(self, want: DesiredNetwork, ops: list[NetworkOp]) -> None:
-        """Tells this host's containers the MACs that are new after ``ops``. If that fails, they find out late."""
+        """Sends gratuitous ARP to this host's containers for the addresses that have a new MAC after ``ops``.
+        Errors are ignored, as the containers then only learn the MACs later.
+        """
         holders = new_holders(ops, self._applied.get(want.network.network_id), want)
         with suppress(OverlayError):
             self._announcer.announce(want.bridge, holders)
@@ -111,7 +121,9 @@ class Reconciler:
                 kernel.apply(learned)
 
     def _route(self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool) -> list[Finding]:
-        """Brings the routes of a routed network in line with its entries. Returns what was repaired."""
+        """Updates the nftables table of a routed network to match the network's entries, and returns what was
+        repaired. Does nothing for other networks.
+        """
         if want.network.transport is not NetworkTransport.ROUTED or self._underlay is None:
             return []
         return self.routed.keep(want, state, self._underlay, compare=compare)
@@ -119,8 +131,9 @@ class Reconciler:
     def _changes(
         self, state: OverlayState | None, networks: list[LocalNetwork]
     ) -> list[tuple[DesiredNetwork, list[NetworkOp]]] | None:
-        """Returns the new desired state of each network, and the operations that lead there; None if a look at the
-        kernel is needed."""
+        """Returns the new desired state of each network with the operations that lead there from the last pass.
+        Returns None if any network needs a full comparison with the kernel.
+        """
         if self._underlay is None:
             return None
         found, transports = [], self._transports()
@@ -133,7 +146,9 @@ class Reconciler:
         return found
 
     def run(self, state: OverlayState | None, networks: Iterable[LocalNetwork]) -> NetworkOutcome:
-        """Brings ``networks`` to the desired state, each as far as possible."""
+        """Compares ``networks`` with the kernel, applies the operations that bring them to the desired state, and
+        returns the outcome. A network that fails is recorded there, and does not stop the others.
+        """
         outcome = NetworkOutcome()
         networks = list(networks)
         if not networks:
@@ -171,6 +186,9 @@ class Reconciler:
     def _network(
         self, kernel: Kernel, devices: Devices, want: DesiredNetwork, transport: Transport, outcome: NetworkOutcome
     ) -> None:
+        """Compares one network with the kernel, applies the differences, and adds the counts and repairs to
+        ``outcome``. Raises OverlayError.
+        """
         network_id = want.network.network_id
         have = kernel.network(want.network.vni, devices)
         ops = plan_network(want, have, transport)
@@ -190,7 +208,9 @@ class Reconciler:
         self._indexes[network_id] = (port_index, bridge_index)
 
     def remove(self, network_id: str, vni: int | None) -> None:
-        """Removes the data plane of a network, also one made by an earlier process."""
+        """Removes a network's VXLAN device, entries and routes, even if an earlier daemon made them. The device is
+        also found by its alias, so ``vni`` may be None.
+        """
         self._applied.pop(network_id, None)
         self._indexes.pop(network_id, None)
         with netlink(Kernel) as kernel:
@@ -202,7 +222,9 @@ class Reconciler:
             self._prune_routes(kernel.devices())
 
     def prune(self, attached: Iterable[LocalNetwork], keep_network_ids: Iterable[str]) -> list[str]:
-        """Removes our VXLAN devices of networks that this host is not attached to, and returns their names."""
+        """Removes pyswarm's VXLAN devices and routes of networks that are neither attached nor in
+        ``keep_network_ids``. Returns the names of the removed devices.
+        """
         with netlink(Kernel) as kernel:
             ops = stray_devices(kernel.devices().vxlans.values(), attached, keep_network_ids)
             kernel.apply(ops)
@@ -215,17 +237,21 @@ class Reconciler:
         self.routed.prune(vnis | {network.vni for network in attached})
 
     def underlay_device(self) -> str:
-        """Returns the device that carries frames between hosts; empty when it may be any of several."""
+        """Returns the name of the interface that has this host's data-path address. The name is empty if that is
+        the loopback device, as frames may then use any interface.
+        """
         with netlink(Kernel) as kernel:
             index = kernel.underlay(self._underlay_addr).index
         return socket.if_indextoname(index) if index else ""
 
     def applied_entries(self) -> list[Entries]:
-        """Returns the entries of each network that is in its desired state."""
+        """Returns the FDB and neighbour entries of each network that was reconciled successfully."""
         return [want.entries for want in self._applied.values() if want.entries is not None]
 
     def watched(self) -> WatchedDevices:
-        """Returns what the monitor compares the kernel's reports with."""
+        """Returns the applied entries of each VXLAN port and bridge, with which the monitor compares kernel
+        notifications.
+        """
         watched = WatchedDevices()
         watched.all_bridges = self._bridges
         for network_id, want in self._applied.items():

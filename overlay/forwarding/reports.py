@@ -13,17 +13,19 @@ _MESH = "published ports"  # the key of the mesh's problem, beside the networks'
 
 
 class ProblemLog:
-    """Remembers the last problem logged for each network."""
+    """Logs the problems of this host's networks and published ports. It logs each problem once, and again when it
+    is over.
+    """
 
     def __init__(self) -> None:
         self._reported: dict[str, str] = {}
 
     def forget(self, network_id: str) -> None:
-        """Forgets a network that this host has left."""
+        """Forgets the last logged problem of a network that this host has left."""
         self._reported.pop(network_id, None)
 
     def networks(self, networks: Iterable[LocalNetwork], outcome: NetworkOutcome) -> None:
-        """Logs the result of a pass over these networks."""
+        """Logs the repairs, new problems and recoveries that a reconciliation of these networks has found."""
         if outcome.repairs:
             log.warning("undid outside changes to the overlay", changes=outcome.repairs)
         if outcome.host_failure is not None:
@@ -42,21 +44,28 @@ class ProblemLog:
 
     @property
     def mesh_trouble(self) -> str:
-        """Why published ports and the tunnel between hosts are not in order; empty when they are."""
+        """The reason why the last reconciliation of the routing mesh (published ports) failed. It is empty after a
+        success.
+        """
         return self._reported.get(_MESH, "")
 
     def mesh_failed(self, reason: str) -> None:
-        """Logs why published ports do not match the desired state."""
+        """Logs why published ports do not match the desired state, unless that reason was the last to be
+        logged.
+        """
         self._say(_MESH, reason)
 
     def mesh_in_order(self, repairs: int) -> None:
-        """Logs that published ports match the desired state, after so many repairs."""
+        """Records that published ports match the desired state. Logs the number of ``repairs`` if there were any,
+        and the recovery if they had failed before.
+        """
         if repairs:
             log.warning("undid outside changes to published ports", changes=repairs)
         if self._reported.pop(_MESH, None) is not None:
             log.info("published ports have recovered")
 
     def _say(self, key: str, reason: str, **fields: Any) -> None:
+        """Logs a warning, unless the last warning for ``key`` had the same reason."""
         if self._reported.get(key) != reason:
             self._reported[key] = reason
             log.warning("overlay differs from the desired state", reason=reason, **fields)

@@ -1,10 +1,13 @@
 """Keeps this host's networks and published ports in the kernel equal to the desired state.
 
-After a new state, what differs from the last one is changed. Most states only say that another task is ready,
-which changes nothing here. Everything is compared with the kernel when that reports a change that contradicts the
-desired state, and at each ``resync``, because a report can be lost.
+A pass is one reconciliation, and the mesh is the routing mesh, which serves the published ports.
 
-Flows to tasks that are gone are searched for by a loop and a thread of their own, so that no pass waits for that.
+- After a new state, a pass changes only what differs from the last state. Most states only say that another task
+  is ready, which changes nothing here.
+- A pass compares everything with the kernel when the kernel reports a change that contradicts the desired state.
+  It also does so at each ``resync``, because a notification can be lost.
+- The conntrack entries of flows to tasks that are gone are deleted by a separate loop and thread, so that no pass
+  waits for that search.
 """
 
 import asyncio
@@ -47,12 +50,14 @@ _PAUSE_CREDIT_S = 0.5  # one or two passes, as a starting task needs, cause no p
 _MAX_PAUSE_S = 1.0
 _RETRY_FIRST_S = 0.5
 _LET_IN_TIMEOUT_S = 2.0
-#: Outlasts an election of the managers.
+#: How long a task waits for etcd to list its restricted ports. It outlasts an election of the managers.
 _RESTRICT_TIMEOUT_S = 20.0
 
 
 class PassFindings(msgspec.Struct):
-    """The result of a pass over everything: how much was compared, what was repaired, and what cannot be."""
+    """The result of a full check of networks and published ports: how many items were compared, what was repaired,
+    and what has failed.
+    """
 
     compared: int = 0
     repaired: list[Finding] = []
@@ -62,8 +67,9 @@ class PassFindings(msgspec.Struct):
 def pass_findings(
     networks: Iterable[LocalNetwork], outcome: NetworkOutcome, mesh: MeshOutcome, trouble: str
 ) -> PassFindings:
-    """Combines the results of a pass over ``networks`` and one over the mesh. ``trouble`` says why the mesh is not
-    in order."""
+    """Returns the combined findings of a reconciliation of ``networks`` and of the routing mesh. A non-empty
+    ``trouble`` is added as a further failure.
+    """
 
     def failed(text: str, network: str = "") -> Finding:
         return Finding("network", FAILED, text, network, repaired=False)
@@ -78,10 +84,10 @@ def pass_findings(
 
 
 class Forwarding:
-    """What leads packets to the containers of this and other hosts.
+    """Runs the loop that keeps this host's networks and published ports in the kernel equal to the desired state.
 
-    ``on_routes`` receives what the proxy can reach after each pass, and the leader's write that published ports
-    have applied by then, if any.
+    ``on_routes`` is called after each pass with the routes that the proxy can use. Its second argument is the
+    leader's last write to etcd that published ports have applied, if any.
     """
 
     def __init__(
@@ -135,7 +141,9 @@ class Forwarding:
         self._retrying = False
 
     def start(self) -> None:
-        """Starts watching and repairing. A network is touched only once it is attached."""
+        """Starts the kernel monitor, the worker threads and the reconciliation loops. A network is touched only
+        once it is attached.
+        """
         self._thread.start()
         self._search_thread.start()
         self._monitor.start()
@@ -143,7 +151,9 @@ class Forwarding:
         self._searches.start()
 
     async def stop(self) -> None:
-        """Stops watching. Everything stays in place, so containers go on talking."""
+        """Stops the monitor, the loops and the threads. Devices and rules stay in the kernel, so containers keep
+        their connections.
+        """
         self._monitor.stop()
         await self._searches.stop()
         await self._retries.stop()
@@ -153,21 +163,26 @@ class Forwarding:
         self._thread.stop()
 
     def follow(self, *, at_once: bool = False) -> None:
-        """Has the newest state followed soon, or ``at_once`` if it withdraws a task."""
+        """Schedules a pass that applies the newest desired state. ``at_once`` skips the usual short delay, as is
+        needed when the leader waits to stop a task.
+        """
         if at_once:
             self._hurry.set()
         self._passes.wake()
 
     def withdraw(self) -> None:
-        """Has the entries of ended tasks removed soon, as names do not lead to them any more."""
+        """Schedules a pass that removes the forwarding entries of ended tasks. Call it once DNS names and virtual
+        IPs no longer lead to them.
+        """
         self._change()
 
     def _change(self) -> None:
+        """Schedules a pass that runs even if the desired state is unchanged."""
         self._has_changes = True
         self._passes.wake()
 
     def resync(self) -> None:
-        """Has everything compared with the kernel soon."""
+        """Schedules a full comparison of networks and published ports with the kernel."""
         self._in_doubt = True
         self._passes.wake()
 
@@ -177,18 +192,24 @@ class Forwarding:
         return tuple(self._attached.values())
 
     async def underlay_device(self) -> str:
-        """Returns the device that carries frames between hosts; empty when it may be any of several."""
+        """Returns the name of the interface that has this host's data-path address. The name is empty if that is
+        the loopback device, as frames may then use any interface.
+        """
         return await self._thread.run(self._reconciler.underlay_device)
 
     async def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address: frames between hosts are sent from and accepted at it from now on."""
+        """Switches networks and published ports to this host's new data-path address, and schedules the pass that
+        applies it.
+        """
         async with self._passes.turn:
             self._reconciler.move(underlay_addr)
             self._mesh.move(underlay_addr)
         self.resync()
 
     async def attach(self, network: LocalNetwork) -> None:
-        """Joins a network whose bridge the engine has made. Returns once it is set up in the kernel."""
+        """Connects a network, whose bridge the engine has made, to the other hosts. Returns once it is set up in
+        the kernel. Raises OverlayError.
+        """
         async with self._passes.turn:
             if guards := self._mesh.guard(network.vni):
                 await self._mesh_pass(self._desired.state)  # before there is a device that accepts frames
@@ -203,7 +224,9 @@ class Forwarding:
             self._publish()
 
     async def detach(self, network_id: str) -> None:
-        """Leaves a network. The engine removes the bridge, before or after this."""
+        """Removes this host's VXLAN device and entries for a network. The engine removes the bridge, before or
+        after this.
+        """
         async with self._passes.turn:
             network = self._attached.pop(network_id, None)
             self._reports.forget(network_id)
@@ -213,8 +236,9 @@ class Forwarding:
             self._publish()
 
     async def prune(self, keep_network_ids: Iterable[str]) -> None:
-        """Removes the devices that an earlier process left behind, except those of attached networks and of
-        ``keep_network_ids``."""
+        """Removes the VXLAN devices that an earlier daemon left behind, except those of attached networks and of
+        ``keep_network_ids``.
+        """
         keep = set(keep_network_ids)
         async with self._passes.turn:
             attached = self.attached
@@ -235,8 +259,11 @@ class Forwarding:
             self._change()
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
-        """Routes published ports to a container. Returns once that is in effect, so that no other host sends to a
-        task before it can be reached. Waits only a moment for the task to appear in the desired state."""
+        """Routes published ports to a local container at its address on the egress bridge.
+
+        It returns after the pass that applies this, so that no other host sends to a task before the task can be
+        reached. Before that, it waits a moment for the task to appear in the desired state.
+        """
         self._mesh.set_egress_addr(client_id, egress_addr)
         try:
             async with asyncio.timeout(_LET_IN_TIMEOUT_S):
@@ -247,7 +274,9 @@ class Forwarding:
             await self._mesh_pass(self._desired.state, compare=False)
 
     async def restrict_ports(self, task_id: str) -> None:
-        """Returns once the task's ports in mode ``host`` are restricted. Raises OverlayError."""
+        """Waits until only the allowed clients can reach the ports that a task publishes in mode ``host``. Raises
+        OverlayError if etcd does not list the restriction in time, or if it cannot be applied.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(_RESTRICT_TIMEOUT_S):
                 await self._desired.until(lambda state: lists_restricted_ports(state, task_id))
@@ -257,10 +286,12 @@ class Forwarding:
                 raise OverlayError("cannot restrict the task's published ports: run 'pyswarm doctor' on its host")
 
     async def forget_ended(self, addrs: Iterable[str]) -> None:
-        """Has the kernel forget the connections to a container at ``addrs`` that have ended, before it is stopped.
+        """Deletes the conntrack entries of closed TCP connections to a container's addresses. Call it before the
+        container is stopped. A failure is only logged.
 
-        Otherwise the engine does so when the container ends. But it tells connections apart by what clients send,
-        and so may end one that a client has just begun from the same port, to another task.
+        Otherwise the engine deletes these entries when the container ends. But the engine identifies a connection
+        by what the client sends, and so may break a connection that a client has just opened from the same port to
+        another task.
         """
 
         def forget() -> None:
@@ -275,23 +306,30 @@ class Forwarding:
             log.warning("a new connection may be lost when a container ends", reason=str(exc))
 
     def forget_client(self, client_id: str) -> None:
-        """Has nothing forwarded to a container that has ended, even while the desired state still has it."""
+        """Stops forwarding published ports to a local container that has ended, from the next pass on, even while
+        the desired state still lists it.
+        """
         self._mesh.forget(client_id)
         if publishes(self._desired.state):
             self._change()
 
     async def make_entries(self, state: OverlayState) -> None:
-        """Returns once every ready task of ``state`` has its forwarding entries. They mostly exist already."""
+        """Makes sure that the ready tasks of ``state`` have their FDB and neighbour entries, and runs a pass if
+        any are missing. They mostly exist already.
+        """
         if not self._order.lacks_entries(state, self._attached):
             return
         async with self._passes.turn:
             if self._order.lacks_entries(state, self._attached):
                 await self._pass_over_all(compare=False)
-                # Accepts the frames of a new host. ``state`` may be older than what the last pass brought.
+                # This pass makes the guard accept the frames of a new host. It takes the newest state, as
+                # ``state`` may be older than what the last pass applied.
                 await self._mesh_pass(self._desired.state, compare=False)
 
     async def check(self) -> PassFindings:
-        """Compares everything once, and repairs it."""
+        """Compares all networks and published ports with the kernel once, repairs the differences, and returns the
+        findings.
+        """
         async with self._passes.turn:
             outcome = await self._network_pass(self.attached)
             in_order = await self._mesh_pass(self._desired.state)
@@ -304,7 +342,9 @@ class Forwarding:
             self._retry_later()
 
     async def _search(self) -> str:
-        """Has the kernel forget the flows that passes have made stale. Returns why that failed, if it did."""
+        """Deletes the conntrack entries of flows that earlier passes have made stale, such as flows to removed
+        tasks. Returns the error's text if that fails, and otherwise an empty string.
+        """
         async with self._searches.turn:
             if not self._mesh.has_stale_flows:
                 return ""
@@ -320,14 +360,19 @@ class Forwarding:
         self._change()  # their routes can go now
         return ""
 
-    # --- passes; the caller of the last three holds the turn ---
+    # --- passes; the callers of _pass_over_all, _network_pass and _mesh_pass hold the lock ``turn`` ---
 
     async def _collect(self) -> None:
-        """Changes come in bursts, and a pass for each would keep a core busy."""
+        """Waits briefly before a pass, so that more changes can accumulate, unless the pass is urgent. Changes
+        come in bursts, and a pass for each would keep a core busy.
+        """
         await wait_at_most(self._hurry, self._clock, self._pace.pause_s(self._clock.monotonic()))
         self._hurry.clear()
 
     async def _pass_and_retry(self) -> None:
+        """Runs one pass over networks and published ports, unless nothing relevant has changed, and schedules a
+        retry if it fails.
+        """
         compare, self._in_doubt = self._in_doubt, False
         has_changes, self._has_changes = self._has_changes, False
         async with self._passes.turn:
@@ -356,8 +401,11 @@ class Forwarding:
             self._retries.spawn(self._retry(self._backoff.next_s()), "retry")
 
     def _report_routes(self, synced: Synced | None) -> None:
-        """A write counts as applied only when its stale flows are gone, or UDP clients would still send to a task
-        while it stops."""
+        """Passes the proxy's routes to ``on_routes``, together with the leader's last write that is fully applied.
+
+        The write ``synced`` counts as fully applied only once its stale conntrack flows are deleted. Otherwise UDP
+        clients would still send to a task while it stops.
+        """
         self._applied_write = synced
         if synced is None or not self._mesh.has_stale_flows:
             self._searched_write = synced
@@ -365,7 +413,9 @@ class Forwarding:
             self._on_routes(routes, self._searched_write)
 
     def _is_followed(self, state: OverlayState, away: Endpoints) -> bool:
-        """Whether nothing has to be changed for this state."""
+        """Returns whether the last successful pass has already applied everything that this state needs, so that a
+        pass can be skipped.
+        """
         if self._followed is None:
             return False
         before, away_before = self._followed
@@ -377,14 +427,18 @@ class Forwarding:
         self.resync()
 
     async def _pass_over_all(self, *, compare: bool) -> NetworkOutcome:
-        """Brings all networks to the newest state."""
+        """Applies the newest desired state to all attached networks, and records that its forwarding entries are
+        made.
+        """
         state = self._desired.state
         outcome = await self._network_pass(self.attached, compare=compare)
         self._order.entries_made(state)
         return outcome
 
     async def _network_pass(self, networks: Collection[LocalNetwork], *, compare: bool = True) -> NetworkOutcome:
-        """Brings ``networks`` to the newest state. Without ``compare``, relies on what the last pass has left."""
+        """Applies the newest desired state to ``networks``, updates metrics and log, and returns the outcome.
+        Without ``compare``, it relies on what the last pass applied instead of reading the kernel.
+        """
         self._followed = None
         state, started_s = self._desired.state, self._clock.monotonic()
         want = with_away(self._order.state_for_entries(state), self._desired.away)
@@ -403,8 +457,9 @@ class Forwarding:
         return outcome
 
     async def _mesh_pass(self, state: OverlayState | None, *, compare: bool = True) -> bool:
-        """Brings published ports to ``state``; returns whether they match it. Without ``compare``, looks at what
-        is in place only to change it."""
+        """Applies ``state`` to the routing mesh (published ports). Returns False if that failed, and otherwise
+        True. Without ``compare``, it reads the kernel only if something has to be changed.
+        """
         self._followed = None
         started_s = self._clock.monotonic()
         try:
@@ -429,7 +484,7 @@ class Forwarding:
         return True
 
     def _publish(self) -> None:
-        """Tells the monitor and the metrics what is in place now."""
+        """Passes the entries that are now applied to the kernel monitor and to the metrics."""
         watched = self._reconciler.watched()
         for index, entries_there in self._mesh.watched().items():
             watched.ports[index] = watched.bridges[index] = entries_there

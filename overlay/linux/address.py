@@ -21,7 +21,7 @@ def own_addrs() -> set[str]:
 
 def put_local_addr(addr: str) -> None:
     """Adds ``addr`` to the loopback device, unless the host has it. Blocking."""
-    # Asked every few seconds, and the general library for changes takes some milliseconds to start.
+    # This is called every few seconds, so it checks first: pyroute2 takes some milliseconds to start.
     if not ipaddress.ip_address(addr).is_loopback and addr not in own_addrs():
         _change("add", addr, _EEXIST)
 
@@ -46,6 +46,7 @@ def device_subnets() -> dict[str, set[str]]:
 
 
 def _change(verb: str, addr: str, fine: int) -> None:
+    """Adds (``add``) or removes (``del``) an address of the loopback device. The errno ``fine`` is ignored."""
     try:
         with LinkChanges() as changes:
             changes.change_addr(verb, "lo", addr, fine)

@@ -27,12 +27,12 @@ _NOBODY = bytes(4)
 _BROADCAST = "ff:ff:ff:ff:ff:ff"
 _CONFLICT_WAIT_S = 0.3
 _TRIES = 3
-#: How many are sent before answers are read: the kernel queues only a few hundred.
+#: How many requests are sent before answers are read. The kernel queues only a few hundred.
 _AT_ONCE = 64
 _BUFFER_BYTES = 4 << 20
 
-#: The socket's filter, as it would get every packet of the host otherwise. It accepts what is ARP (halfword at
-#: 12), a reply (at 20) and for 0.0.0.0 (word at 38).
+#: The socket's BPF filter, without which it would get every packet of the host. It accepts a frame that is ARP
+#: (halfword at 12), a reply (at 20) and for 0.0.0.0 (word at 38).
 _FILTER = (
     (0x28, 0, 0, 12),
     (0x15, 0, 5, _ETH_P_ARP),
@@ -46,14 +46,16 @@ _FILTER = (
 
 
 def request(question: ArpRequest) -> bytes:
-    """Returns the frame with the request."""
+    """Returns the Ethernet frame of an ARP request, with 0.0.0.0 as the sender's IP address."""
     asker, mac = _mac(question.asker), _mac(question.mac)
     head = (mac, asker, _ETH_P_ARP, 1, 0x0800, 6, 4, _REQUEST)
     return _FRAME.pack(*head, asker, _NOBODY, bytes(6), socket.inet_aton(question.addr))
 
 
 def read_reply(frame: bytes) -> tuple[str, str] | None:
-    """Returns address and MAC of the sender; None if the frame does not answer a request of ours."""
+    """Parses an ARP reply, and returns its sender's IP address and MAC. Returns None unless the frame is a reply
+    to 0.0.0.0, the address from which this module asks.
+    """
     if len(frame) < _FRAME.size:
         return None
     *_, kind, _, _, _, _, operation, mac, addr, _, asker = _FRAME.unpack_from(frame)
@@ -63,8 +65,11 @@ def read_reply(frame: bytes) -> tuple[str, str] | None:
 
 
 def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
-    """Sends all questions at once, and up to three times within ``timeout_s``; returns those that were answered.
-    Raises OverlayError when nothing can be sent at all."""
+    """Sends all ARP requests at once, each up to three times within ``timeout_s``, and returns the requests that
+    were answered.
+
+    Raises OverlayError if nothing can be sent at all.
+    """
     waiting = {(q.port, q.addr, q.mac): q for q in questions}
     if not waiting:
         return set()
@@ -89,14 +94,19 @@ def ask(questions: Collection[ArpRequest], timeout_s: float) -> set[ArpRequest]:
 
 
 class Announcer:
-    """Sends gratuitous ARP requests from a bridge to its containers. Those that know the address take the new MAC,
-    and the others ignore it. The socket stays open, as closing one waits some 10 ms for the kernel."""
+    """Sends gratuitous ARP requests from a bridge to its containers, to announce the new MAC of an address.
+
+    Containers that know the address take the new MAC, and the other containers ignore the request. The socket
+    stays open, as closing it waits some 10 ms for the kernel.
+    """
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
 
     def announce(self, bridge: str, macs: Mapping[str, str]) -> None:
-        """Announces each address with its MAC. Raises OverlayError."""
+        """Broadcasts a gratuitous ARP request on ``bridge`` for each address in ``macs`` (address -> MAC). Raises
+        OverlayError.
+        """
         try:
             for addr, mac in macs.items():
                 self._socket = self._socket or socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
@@ -114,11 +124,11 @@ class Announcer:
 
 
 def rival_mac(addr: str) -> str:
-    """Returns the MAC of another machine that answers for this host's IPv4 address (RFC 5227); empty if none does,
-    or if that cannot be asked.
+    """Probes for an address conflict (RFC 5227), and returns the MAC of another machine that answers for this
+    host's IPv4 address. Returns an empty string if none answers, or if no probe can be sent.
 
-    The host's own interfaces do not count, nor does a MAC that it knows for another address: the routers of some
-    clouds answer every request.
+    The host's own interfaces do not count. Nor does a MAC that the host knows for another address, as the routers
+    of some clouds answer every request.
     """
     try:
         with rtnetlink.RouteSocket() as route:
@@ -145,7 +155,9 @@ def rival_mac(addr: str) -> str:
 
 
 def narrow(sock: socket.socket, instructions: Sequence[tuple[int, int, int, int]]) -> None:
-    """Restricts a packet socket to arriving packets that this filter accepts. It may hold others from before."""
+    """Attaches a BPF filter to a packet socket, makes the socket ignore outgoing packets, enlarges its buffer and
+    makes it non-blocking. Packets that arrived earlier may still be queued.
+    """
     code = b"".join(struct.pack("=HBBI", *each) for each in instructions)
     buffer = ctypes.create_string_buffer(code, len(code))
     program = struct.pack("@HP", len(instructions), ctypes.addressof(buffer))
@@ -165,7 +177,9 @@ def _send(sock: socket.socket, question: ArpRequest) -> None:
 def _answers(
     sock: socket.socket, waiting: dict[tuple[str, str, str], ArpRequest], timeout_s: float
 ) -> Iterator[ArpRequest]:
-    """Waits for the first answer, yields all that are there, and removes them from ``waiting``."""
+    """Waits up to ``timeout_s`` for a frame, then yields the request of each ARP reply that has arrived, and
+    removes it from ``waiting``.
+    """
     poller = select.poll()
     poller.register(sock, select.POLLIN)
     if not poller.poll(timeout_s * 1000):

@@ -1,12 +1,12 @@
-"""Keeps the frames of overlay bridges out of iptables, which costs a third of their throughput.
+"""Keeps the frames of overlay bridges out of iptables, which would cost a third of their throughput.
 
 A bridge's frames pass iptables if either the host's setting (``bridge-nf-call-iptables``) or the bridge's own flag
 is on. The engine turns the host's setting on when it starts, and for some networks that it makes. So every bridge
-that is not ours first gets its own flag, and only then is the host's setting turned off. Between the engine's
-change and our next pass, overlay frames pass iptables: slower, not wrong.
+that is no overlay bridge first gets its own flag, and only then is the host's setting turned off. Between the
+engine's change and the overlay's next pass, overlay frames pass iptables, which is only slower.
 
-The egress bridge always has the flag, as the guard needs it to keep containers of different networks apart there.
-The engine sets it unless it was told not to use iptables.
+The egress bridge always has the flag, as the guard (the overlay's firewall table) needs it to keep containers of
+different networks apart there. The engine sets it unless it was told not to use iptables.
 """
 
 from collections.abc import Iterable
@@ -24,9 +24,11 @@ _GUARDED = "iptables"
 
 
 def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> bool:
-    """Moves the host-wide setting to the bridges that are not ours; returns whether anything was changed.
+    """Keeps the frames of overlay bridges out of iptables: sets the netfilter flag on each other bridge, and then
+    turns the host-wide setting ``bridge-nf-call-iptables`` off. Returns whether anything was changed.
 
-    Where the kernel has no such settings (module not loaded), or somebody has turned them off, nothing is done.
+    Nothing is done if the kernel lacks these settings because its module is not loaded. If the host-wide setting
+    was never on, only the egress bridge gets the flag.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     values = {table: _read(path) for table, path in _SETTINGS.items()}
@@ -47,8 +49,9 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
 
 
 def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
-    """Turns the host-wide setting on again, if we had moved it, and removes each bridge's own flag. For a host
-    that leaves the swarm. Raises OverlayError."""
+    """Undoes `spare_overlay_bridges` on a host that leaves the swarm: turns ``bridge-nf-call-iptables`` on again
+    if the overlay had turned it off, and then clears the bridges' own flags. Raises OverlayError.
+    """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
     moved = {
         table for b in others if b.name == _ENGINE_BRIDGE for table in b.nf_call if _read(_SETTINGS[table]) == "0"

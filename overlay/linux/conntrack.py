@@ -47,21 +47,29 @@ _DEFAULT_CLOSE_WAIT_S = 60
 
 
 class Conntrack(NetfilterSocket):
-    """A conntrack socket for one thread. Every method raises OverlayError."""
+    """A netlink socket that counts and deletes the kernel's conntrack entries. It is for one thread. Every method
+    raises OverlayError.
+    """
 
     def __init__(self) -> None:
         with _translated_errors():
             super().__init__()
 
     def count(self) -> int:
-        """Returns how many flows of any kind the namespace has, without searching."""
+        """Returns the number of conntrack entries in the network namespace. It reads a statistic, and does not
+        search the table.
+        """
         with _translated_errors():
             attrs = self.attributes(_GET_STATS, _GET_STATS, NFGENMSG.pack(socket.AF_UNSPEC, 0, 0))
             return int(BE32.unpack(attrs[_STATS_ENTRIES])[0])
 
     def counter(self, table: str, counter: str) -> int:
-        """Returns the packet count of an nftables counter in an ``ip`` table, which can show that a search is
-        needless. libnftables would read the whole table for that. Fails if there is no such counter."""
+        """Returns the packet count of a named nftables counter in an ``ip`` table. Raises OverlayError if there is
+        no such counter.
+
+        The count can show that a search of the conntrack table is needless. libnftables would read the whole table
+        for it.
+        """
         body = _IPV4 + attr(OBJECT_TABLE, name(table)) + attr(OBJECT_NAME, name(counter))
         body += attr(OBJECT_TYPE, BE32.pack(OBJECT_COUNTER))
         with _translated_errors():
@@ -69,7 +77,9 @@ class Conntrack(NetfilterSocket):
             return int(BE64.unpack(data[COUNTER_PACKETS])[0])
 
     def delete(self, search: FlowSearch) -> list[Flow]:
-        """Deletes the stale flows among those that the search finds, and returns the others."""
+        """Deletes the conntrack entries that match ``search`` and are stale by its predicate. Returns the matching
+        flows that were kept.
+        """
         kept: list[Flow] = []
         deletions: list[bytes] = []
         refused: list[tuple[int, int]] = []
@@ -83,7 +93,8 @@ class Conntrack(NetfilterSocket):
                     deletions.append(_delete_request(attrs))
                 else:
                     kept.append(flow)
-                # Soon after they were judged, as their address may pass to another task meanwhile.
+                # Flows are deleted soon after they were judged, as their address may pass to another task
+                # meanwhile.
                 if len(deletions) == rtnetlink.BATCH:
                     refused += self.send(deletions)
                     deletions.clear()
@@ -95,13 +106,17 @@ class Conntrack(NetfilterSocket):
 
 
 def delete_flows(search: FlowSearch) -> None:
-    """Runs one search on a socket of its own. Raises OverlayError."""
+    """Deletes the stale conntrack entries that ``search`` selects, using a socket of its own. Raises
+    OverlayError.
+    """
     with Conntrack() as conntrack:
         conntrack.delete(search)
 
 
 def conntrack_usage() -> ConntrackUsage:
-    """Returns how full the namespace's table is; empty while the kernel tracks no connections."""
+    """Returns the number of conntrack entries and their limit. Both are 0 while the kernel tracks no
+    connections.
+    """
     with suppress(OSError):
         entries, limit = (int((_SETTINGS / f"nf_conntrack_{each}").read_text()) for each in ("count", "max"))
         return ConntrackUsage(entries, limit)
@@ -109,8 +124,12 @@ def conntrack_usage() -> ConntrackUsage:
 
 
 def keep_half_closed() -> None:
-    """Raises the timeout of half-closed connections in the calling thread's namespace, which has to be a
-    container's. A value that the container's owner has chosen stays, and so does one that cannot be written."""
+    """Increases the conntrack timeout of half-closed TCP connections to an hour, in the calling thread's network
+    namespace, which must be a container's.
+
+    A value other than the kernel's default is left alone, as the container's owner has chosen it. Errors are
+    ignored.
+    """
     setting = _SETTINGS / "nf_conntrack_tcp_timeout_close_wait"
     with suppress(OSError):
         if int(setting.read_text()) == _DEFAULT_CLOSE_WAIT_S:
@@ -118,6 +137,9 @@ def keep_half_closed() -> None:
 
 
 def _dump_request(search: FlowSearch) -> bytes:
+    """Returns the body of a netlink request for the conntrack entries that match the mark, protocol and address of
+    ``search``.
+    """
     body, flags = _IPV4, b""
     if search.mask:
         body += attr(_MARK, BE32.pack(search.mark)) + attr(_MARK_MASK, BE32.pack(search.mask))
@@ -133,7 +155,9 @@ def _dump_request(search: FlowSearch) -> bytes:
 
 
 def _matching_flow(attrs: Attrs, search: FlowSearch) -> Flow | None:
-    """Parses an entry. The search is applied again, as kernels before 5.8 filter by the mark alone."""
+    """Parses a conntrack entry into a Flow. Returns None if it does not match the mark, protocol and address of
+    ``search``, which are checked again because kernels before 5.8 filter by the mark alone.
+    """
     if _number(attrs, _MARK) & search.mask != search.mark:
         return None
     original, reply = _nested(attrs, _TUPLE_ORIG), _nested(attrs, _TUPLE_REPLY)
@@ -156,11 +180,11 @@ def _matching_flow(attrs: Attrs, search: FlowSearch) -> Flow | None:
 
 
 def _delete_request(attrs: Attrs) -> bytes:
-    """Returns the request to delete an entry, which is identified by its reply tuple and its id.
+    """Returns the netlink request that deletes a conntrack entry, identified by its reply tuple and its ID.
 
-    Since the dump, a client may have opened a connection from the same port. That has the same original tuple, and
-    may have the same id, which is derived from this tuple and from the entry's address in memory. But its replies
-    come from another task.
+    Since the dump, a client may have opened a new connection from the same port. That connection has the same
+    original tuple, and may have the same ID, which is derived from this tuple and from the entry's address in
+    memory. But its replies come from another task.
     """
     body = _IPV4 + attr(_TUPLE_REPLY | NESTED, attrs[_TUPLE_REPLY])
     for kind in (_ID, _ZONE):
@@ -175,7 +199,9 @@ def _nested(attrs: Attrs, kind: int) -> Attrs:
 
 
 def _number(attrs: Attrs, kind: int) -> int:
-    """A missing attribute is 0: the kernel omits a mark of 0, and ports where the protocol has none."""
+    """Returns a netlink attribute as a big-endian integer, or 0 if it is missing. The kernel omits a mark of 0,
+    and the ports of a protocol that has none.
+    """
     return int.from_bytes(attrs.get(kind, b""), "big")
 
 

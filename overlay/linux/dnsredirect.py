@@ -53,31 +53,39 @@ ENGINE_RESOLVER = ("127.0.0.11", 53)
 _OWNER = 0x2
 _GET_TABLE, _REQUEST = 0xA01, 0x1
 _CHAIN = name("out")
-#: Before the engine's own rule, which has the priority -100.
+#: The priority of the NAT chain. It comes before the engine's own rule, which has the priority -100.
 _PRIORITY = -106
-#: The kernel never chooses these by itself. It knows a table's owner by this number, and frees the number of a
-#: closed socket before it removes that socket's tables. With a reused number, it could remove the new table.
+#: The netlink port IDs for the socket that owns the table. The kernel never chooses these by itself. It knows a
+#: table's owner by this number, and frees the number of a closed socket before it removes that socket's tables.
+#: With a reused number, it could remove the new table.
 _PORT_IDS = range(1 << 30, 1 << 31)
 _SIOCGSKNS = 0x894C
 _BACKLOG = 32
-#: libnftables works only with descriptors below this one, and ``nft`` is slower, so those are left free.
+#: The lowest file descriptor for these sockets. libnftables works only with lower descriptors, and ``nft`` is
+#: slower, so the lower ones are left free.
 _FIRST_DESCRIPTOR = 1024
 
 
 class DnsRedirect(NamedTuple):
-    """The sockets of one namespace. ``table`` comes first, so that it is closed before the others."""
+    """The sockets that redirect one container's DNS queries to pyswarm's resolver.
+
+    ``udp`` and ``tcp`` receive the queries. ``table`` is the netlink socket that owns the nftables table with the
+    redirection. It comes first, so that it is closed before the others.
+    """
 
     table: socket.socket
     udp: socket.socket
     tcp: socket.socket
 
     def close(self) -> None:
-        """Closes this process's descriptors. Closing the last one of ``table`` takes some 15 ms."""
+        """Closes this process's descriptors of the three sockets. Closing the last descriptor of ``table`` takes
+        some 15 ms.
+        """
         for each in self:
             each.close()
 
     def has_table(self) -> bool:
-        """Whether the table still exists."""
+        """Returns whether the nftables table that redirects the container's queries still exists."""
         body = NFGENMSG.pack(socket.AF_INET, 0, 0) + attr(1, name(TABLE))
         try:
             self.table.send(rtnetlink.message(_GET_TABLE, _REQUEST, 0, body))
@@ -87,14 +95,20 @@ class DnsRedirect(NamedTuple):
         return kind != rtnetlink.NLMSG_ERROR
 
     def socket_to_engine(self, kind: socket.SocketKind) -> socket.socket:
-        """Returns a new socket in the namespace whose queries are not redirected. Raises OSError."""
+        """Returns a new socket in the container's network namespace, from which queries reach the engine's own
+        resolver without being redirected. Raises OSError.
+        """
         with self._entered():
             return with_high_descriptor(_bound(kind))
 
     def forget_earlier_flows(self, *, to_engine: bool) -> None:
-        """Redirects clients that keep one UDP socket, as nginx does. The kernel sends their queries wherever the
-        first one went: to the closed port of an earlier daemon, or to the engine. The latter are included with
-        ``to_engine``, and lose the responses that are still due. Takes some 10 ms. Raises OSError."""
+        """Deletes the conntrack entries of the container's earlier UDP queries, so that clients that keep one
+        socket, as nginx does, are redirected too.
+
+        The kernel sends a socket's queries wherever its first query went: to the closed port of an earlier daemon,
+        or to the engine. Flows to the engine are deleted only with ``to_engine``, and lose the responses that are
+        still due. Takes some 10 ms. Raises OSError.
+        """
         own_port = self.udp.getsockname()[1]
 
         def is_stale(flow: Flow) -> bool:
@@ -106,6 +120,7 @@ class DnsRedirect(NamedTuple):
 
     @contextmanager
     def _entered(self) -> Iterator[None]:
+        """Runs the block in the container's network namespace. Raises OSError."""
         namespace = fcntl.ioctl(self.udp.fileno(), _SIOCGSKNS) if self.udp.fileno() >= 0 else -1
         try:
             with entered(f"/proc/self/fd/{namespace}"):
@@ -126,8 +141,12 @@ def namespace_at(path: str) -> int:
 
 
 def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedirect:
-    """Redirects the queries of the namespace at ``path``. Raises OverlayError, also if it does not have this
-    inode and one of the container's ``addrs``: the path may be that of a process id which was used again."""
+    """Opens DNS sockets in a container's network namespace at ``path``, redirects the queries for the engine's
+    resolver to them, and returns them.
+
+    Raises OverlayError on failure, and also unless the namespace has this inode and one of the container's
+    ``addrs``: the path may contain a process ID that was reused.
+    """
     if inode == namespace_at("/proc/self/ns/net"):
         raise OverlayError(f"{path} is no network namespace of its own")
     try:
@@ -149,13 +168,17 @@ def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedire
 
 
 def with_high_descriptor(low: socket.socket) -> socket.socket:
-    """Closes ``low``, and returns the same socket with a descriptor that libnftables could not use."""
+    """Moves a socket to a file descriptor of at least 1024, and returns it. ``low`` is closed. That leaves the
+    lower descriptors to libnftables, which cannot use higher ones.
+    """
     with low:
         return socket.socket(fileno=fcntl.fcntl(low.fileno(), fcntl.F_DUPFD_CLOEXEC, _FIRST_DESCRIPTOR))
 
 
 def _bound(kind: socket.SocketKind) -> socket.socket:
-    """Takes any free port, as the engine does: the container may run a name server on port 53."""
+    """Returns a new socket that is bound to a free port of 127.0.0.11. Like the engine, it avoids port 53, on
+    which the container may run a name server.
+    """
     with ExitStack() as undo:
         made = undo.enter_context(socket.socket(socket.AF_INET, kind))
         made.bind((ENGINE_RESOLVER[0], 0))
@@ -164,6 +187,7 @@ def _bound(kind: socket.SocketKind) -> socket.socket:
 
 
 def _is_closed(udp_port: int) -> bool:
+    """Returns whether no socket is bound to this UDP port of 127.0.0.11."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((ENGINE_RESOLVER[0], udp_port))
@@ -173,6 +197,7 @@ def _is_closed(udp_port: int) -> bool:
 
 
 def _messages(udp_port: int, tcp_port: int) -> Iterator[Message]:
+    """Yields the nftables messages that create the table which redirects DNS queries to these ports."""
     addr, port = addr_bytes(ENGINE_RESOLVER[0]), ENGINE_RESOLVER[1].to_bytes(2, "big")
     yield NEW_TABLE, CREATE, number(TABLE_FLAGS, _OWNER)
     yield output_nat_chain(_CHAIN, _PRIORITY)

@@ -21,7 +21,9 @@ _STARTED_FIELD = 19  # of /proc/PID/stat, behind the program's name
 
 
 class EngineProcess(msgspec.Struct, frozen=True):
-    """``started`` distinguishes it from a later process with the same ``pid``."""
+    """The running dockerd process. ``started`` is its start time, which distinguishes it from a later process with
+    the same ``pid``. ``iptables`` tells whether it makes iptables rules.
+    """
 
     pid: int
     started: str
@@ -29,8 +31,9 @@ class EngineProcess(msgspec.Struct, frozen=True):
 
 
 def engine_process(known: EngineProcess | None = None) -> EngineProcess | None:
-    """Returns the engine in the network namespace of the calling thread; None if none runs. The one that is
-    ``known`` is tried first. Blocking."""
+    """Returns the dockerd process that runs in the calling thread's network namespace, or None if there is none.
+    If the ``known`` process still runs, it is returned without a search. Blocking.
+    """
     if known is not None:
         with suppress(OSError):
             if _started(_PROC / str(known.pid)) == known.started:
@@ -55,7 +58,9 @@ def engine_process(known: EngineProcess | None = None) -> EngineProcess | None:
 
 
 def _started(folder: Path) -> str:
-    """Returns when a process was started; raises ProcessLookupError for one that has ended and is still listed."""
+    """Returns the start time of the process with this ``/proc`` directory. Raises ProcessLookupError for a process
+    that has ended and is still listed.
+    """
     fields = (folder / "stat").read_text(errors="replace").rpartition(")")[2].split()
     if fields[0] in ("Z", "X"):
         raise ProcessLookupError(f"{folder.name} has ended")
@@ -63,7 +68,9 @@ def _started(folder: Path) -> str:
 
 
 def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> bool:
-    """Whether an engine with these arguments and this configuration file makes iptables rules. Pure."""
+    """Returns whether dockerd makes iptables rules, given its arguments and the content of its ``daemon.json``.
+    Pure.
+    """
     options = dict(argument.removeprefix("--").partition("=")[::2] for argument in arguments)
     backend = options.get("firewall-backend") or configuration.get("firewall-backend", "")
     refused = options.get("iptables") in _FALSE or configuration.get("iptables") is False
@@ -71,8 +78,9 @@ def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> b
 
 
 def _configuration(folder: Path, arguments: Sequence[str]) -> Mapping[str, Any]:
-    """Reads the configuration file that the process uses, in its own view of the file system; empty if it cannot
-    be read."""
+    """Returns the content of the ``daemon.json`` that a dockerd process uses, read through that process's root
+    directory. The result is empty if the file cannot be read.
+    """
     following = dict(pairwise(arguments))
     named = next((a.partition("=")[2] for a in arguments if a.startswith("--config-file=")), "")
     path = named or following.get("--config-file", _CONFIG)

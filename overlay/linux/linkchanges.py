@@ -24,17 +24,19 @@ from pyswarm.overlay.types.network import (
 from pyswarm.overlay.types.wireguard import TUNNEL_NSID
 
 _ENODEV, _EINVAL = 19, 22
-#: The source ports of packets between hosts; the last is not used. Each connection of a container is given one by
-#: chance. Its first packet from a port is a new flow to the host's connection tracking, which takes time, and room
-#: in its table for half a minute. So there are enough ports to spread connections over the queues of network
-#: cards, and not the 28,000 that the kernel would use.
+#: The range of UDP source ports of packets between hosts; the last is not used. Each connection of a container is
+#: mapped to one of them. The first packet from a port is a new flow to the host's connection tracking, which takes
+#: time, and room in its table for half a minute. So there are enough ports to spread connections over the queues
+#: of network cards, but not the 28,000 that the kernel would use.
 _SOURCE_PORTS = {"low": 49152, "high": 50176}
 
 T = TypeVar("T")
 
 
 class LinkChanges:
-    """pyroute2's socket, for one thread. The first change opens it, as most passes change nothing."""
+    """Changes network devices and their addresses through pyroute2. It is for one thread. The first change opens
+    the netlink socket, as most passes change nothing.
+    """
 
     def __init__(self) -> None:
         self._opened: IPRoute | None = None
@@ -64,8 +66,9 @@ class LinkChanges:
             raise OverlayError(f"cannot change {op.device}: {_explain(op, exc)}") from exc
 
     def change_addr(self, verb: str, device: str, addr: str, fine: int) -> None:
-        """Adds (``add``) or removes (``del``) an address of a device; ``fine`` is the error code that means that
-        this was done already. Raises OverlayError."""
+        """Adds (``add``) or removes (``del``) a /32 address of a device. The errno ``fine`` means that this was
+        done already, and is ignored. Raises OverlayError.
+        """
         try:
             self._ipr.addr(verb, index=index_of(device), address=addr, prefixlen=32)
         except NetlinkError as exc:
@@ -73,11 +76,14 @@ class LinkChanges:
                 raise OverlayError(f"cannot change the address {addr} of {device}: {exc}") from exc
 
     def set_bridge_nf(self, bridge: str, tables: Iterable[str], on: bool) -> None:
-        """Sets whether frames of this bridge pass these tables, independently of the host's setting."""
+        """Sets or clears a bridge's own flags that send its frames through ``tables`` (``iptables``,
+        ``ip6tables``) even while the host-wide setting is off.
+        """
         _set_bridge_nf(self._ipr, bridge, tables, on)
 
 
 def _explain(op: LinkOp, exc: NetlinkError) -> str:
+    """Returns the reason why the kernel refused an operation, for a message to users."""
     if isinstance(op, CreateVxlan) and exc.code == 17:
         return (
             f"the name is taken, or another VXLAN device of this host uses VNI {op.params.vni} "
@@ -90,7 +96,9 @@ def _explain(op: LinkOp, exc: NetlinkError) -> str:
 
 @contextmanager
 def netlink(access: Callable[[LinkChanges, rtnetlink.RouteSocket], T]) -> Iterator[T]:
-    """Opens this ``access`` to the kernel for one pass; errors are raised as `OverlayError`."""
+    """Opens the netlink sockets for the duration of the block, and yields the object that ``access`` builds from
+    them, such as a `Kernel`. OSError and NetlinkError are raised as `OverlayError`.
+    """
     try:
         with LinkChanges() as changes, rtnetlink.RouteSocket() as route:
             yield access(changes, route)
@@ -159,6 +167,9 @@ def _set_bridge_nf(ipr: IPRoute, bridge: str, tables: Iterable[str], on: bool) -
 
 
 def _need(name: str, missing_ok: bool = False) -> int:
+    """Returns the index of a device. If there is none, raises OverlayError, or with ``missing_ok`` the error
+    ENODEV, which a deletion ignores.
+    """
     index = index_of(name)
     if index is None:
         if missing_ok:

@@ -1,4 +1,4 @@
-"""Reads devices from the kernel, parsed by hand.
+"""Reads network devices from the kernel, and parses the netlink messages without a library.
 
 Every pass over the data plane reads them. pyroute2 would decode some hundred attributes of each device, which
 takes a millisecond, and nearly all are unused.
@@ -30,7 +30,9 @@ _U32, _BE16 = struct.Struct("=I"), struct.Struct("!H")
 
 
 def find_underlay(route: RouteSocket, addr: str) -> Underlay:
-    """Returns the device that has this host's underlay address."""
+    """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``. Raises
+    OverlayError if no interface has it.
+    """
     for index, held, _ in route.held_addresses():
         if held == addr:
             flags, attrs = route.link(index)
@@ -46,7 +48,9 @@ def vxlan_links(route: RouteSocket) -> dict[str, VxlanLink]:
 
 
 def tunnel_link(index: int, flags: int, attrs: Attrs, params: VxlanParams) -> VxlanLink:
-    """Returns a tunnel device from the kernel's description of it, and its fixed settings."""
+    """Builds a `VxlanLink` from the netlink attributes of a VXLAN or TAP device, and from its fixed settings
+    ``params``.
+    """
     info = nested(attrs, rtnetlink.IFLA_LINKINFO)
     port_flags = None
     if info.get(_PORT_KIND) == b"bridge\0":
@@ -77,10 +81,10 @@ def bridge_links(route: RouteSocket) -> dict[str, BridgeLink]:
 
 
 def loose_ports(route: RouteSocket) -> dict[str, str]:
-    """Returns the containers' interfaces whose end on this host is on no bridge: MAC of the interface -> name of
-    that end.
+    """Returns the veth pairs of containers whose end on this host is on no bridge: MAC of the container's
+    interface -> name of the host's end.
 
-    An engine puts this end on a bridge before the container gets the other one.
+    Such an end has lost its bridge, as the engine puts it on a bridge before the container gets the other end.
     """
     found = {}
     for name, peer, nsid in route.free_veths():
@@ -115,13 +119,17 @@ def _vxlans(route: RouteSocket) -> Iterator[VxlanLink]:
 
 
 def nested(attrs: Attrs, kind: int) -> Attrs:
-    """Returns the attributes within one; none if it is missing."""
+    """Parses the netlink attributes that are nested in the attribute ``kind``. The result is empty if that
+    attribute is missing.
+    """
     data = attrs.get(kind, b"")
     return rtnetlink.parse_attrs(data, 0, len(data))
 
 
 def _number(attrs: Attrs, kind: int) -> int:
-    """Returns 0 if the attribute is missing, like the index of no device."""
+    """Returns a netlink attribute as a 32-bit integer. Returns 0 if it is missing, which as an index means no
+    device.
+    """
     return int(_U32.unpack(attrs[kind])[0]) if kind in attrs else 0
 
 

@@ -19,7 +19,7 @@ _PORT_AT, _UID_AT = 4, 64
 
 
 class TcpListener(NamedTuple):
-    """A listening socket. ``addr`` is empty for IPv6."""
+    """A listening TCP socket of this host, with its owner and inode. ``addr`` is empty for IPv6."""
 
     addr: str
     port: int

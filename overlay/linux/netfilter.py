@@ -1,4 +1,4 @@
-"""Requests to netfilter: to connection tracking and to nftables."""
+"""The netlink socket for requests to netfilter, which includes connection tracking and nftables."""
 
 import struct
 
@@ -10,12 +10,16 @@ NESTED = 0x8000
 
 
 class NetfilterSocket(rtnetlink.RouteSocket):
-    """For one thread, in the network namespace that the thread is in. Raises OSError."""
+    """A blocking netlink socket for requests to conntrack and nftables. It is for one thread, and belongs to the
+    network namespace in which it was opened. Its methods raise OSError.
+    """
 
     def __init__(self, port_id: int = 0) -> None:
         super().__init__(rtnetlink.NETLINK_NETFILTER, port_id)
 
     def attributes(self, request: int, reply: int, body: bytes) -> rtnetlink.Attrs:
-        """Returns the attributes of the one message of kind ``reply`` with which the kernel answers."""
+        """Sends a request to netfilter, and returns the attributes of the kernel's one answer of type
+        ``reply``.
+        """
         data = self.ask(request, reply, body)
         return rtnetlink.parse_attrs(data, NFGENMSG.size, len(data))

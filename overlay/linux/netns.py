@@ -14,8 +14,10 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 @contextmanager
 def entered(path: str) -> Iterator[None]:
-    """Inside the block, the calling thread, and no other, is in the network namespace at ``path``
-    (``/proc/PID/ns/net``). Sockets opened there stay there. Raises OverlayError when the namespace is gone."""
+    """Moves the calling thread, and no other, into the network namespace at ``path`` (``/proc/PID/ns/net``) for
+    the duration of the block. Sockets opened there stay in that namespace. Raises OverlayError if the namespace is
+    gone.
+    """
     own = os.open(_OWN, os.O_RDONLY | os.O_CLOEXEC)
     try:
         try:

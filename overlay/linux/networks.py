@@ -1,4 +1,4 @@
-"""Reads everything that the kernel has of a network, and carries out a plan.
+"""Reads a network's devices and entries from the kernel, and applies planned operations to them.
 
 Blocking, and meant for one worker thread: netlink answers at once, but reading thousands of entries takes tens of
 milliseconds, for which the event loop must not wait.
@@ -54,30 +54,38 @@ class Devices(msgspec.Struct, frozen=True):
 
 
 class Kernel:
-    """Opens netlink sockets in the network namespace of the calling thread."""
+    """Reads and changes the bridges, VXLAN devices, and FDB and neighbour entries of networks through netlink.
+    Open it with ``netlink(Kernel)``.
+    """
 
     def __init__(self, changes: LinkChanges, route: rtnetlink.RouteSocket) -> None:
         self._changes = changes
         self._route = route
 
     def underlay(self, addr: str) -> Underlay:
-        """Returns the device that has this host's underlay address."""
+        """Returns the index, MTU and name of the interface that has this host's data-path address ``addr``."""
         return find_underlay(self._route, addr)
 
     def devices(self) -> Devices:
-        """Returns all bridges and VXLAN devices, and containers' interfaces that should be on a bridge."""
+        """Returns all bridges and VXLAN devices, and the containers' interfaces that are on no bridge."""
         return Devices(bridge_links(self._route), tunnel_links(self._route), loose_ports(self._route))
 
     def spare_overlay_bridges(self, devices: Devices) -> bool:
-        """See `bridge_nf`."""
+        """Keeps the frames of overlay bridges out of iptables, by replacing the host-wide setting with a flag on
+        each other bridge. Returns whether anything was changed.
+        """
         return spare_overlay_bridges(self._changes, devices.bridges.values())
 
     def give_back_bridge_settings(self) -> None:
-        """See `bridge_nf`."""
+        """Turns ``bridge-nf-call-iptables`` on again for the whole host if the overlay had turned it off, and then
+        clears the bridges' own flags.
+        """
         give_back(self._changes, self.devices().bridges.values())
 
     def network(self, vni: int, devices: Devices) -> KernelNetwork:
-        """Returns everything that the kernel has of the network with this VNI."""
+        """Returns the kernel's state of the network with this VNI: its bridge, its VXLAN device, and its FDB and
+        neighbour entries.
+        """
         bridge = devices.bridges.get(bridge_name(vni))
         vxlan = devices.vxlans.get(vxlan_name(vni))
         fdb_self: dict[str, str] = {}
@@ -97,8 +105,9 @@ class Kernel:
         return KernelNetwork(bridge, vxlan, fdb_self, fdb_master, neighbours, devices.loose)
 
     def destinations(self, index: int) -> dict[str, str]:
-        """Returns the destination for each MAC on a VXLAN device that is no bridge port, as in
-        ``KernelNetwork``."""
+        """Returns the FDB of a VXLAN or TAP device that is no bridge port: the address of the remote host for each
+        MAC. The address begins with ``?`` if the entry is not as the overlay would make it.
+        """
         if index in forwarder.devices():
             return forwarder.fdb(index)
         found: dict[str, str] = {}
@@ -121,8 +130,10 @@ class Kernel:
         return index_of(device)
 
     def apply(self, ops: Sequence[NetworkOp]) -> None:
-        """Carries out a plan: devices in order, then entries in batches. If one entry is refused, the others are
-        still tried before that is reported."""
+        """Applies the operations: first those on devices, in order, and then those on FDB and neighbour entries,
+        in batches. If the kernel refuses an entry, the other entries are still tried before OverlayError is
+        raised.
+        """
         entries: list[EntryOp] = []
         for op in ops:
             if isinstance(op, _LINK_OPS):
@@ -147,6 +158,9 @@ class Kernel:
 
 
 def _destination(state: int, attrs: rtnetlink.Attrs, seen: bool) -> str:
+    """Returns the remote address of an FDB entry. It begins with ``?`` if the overlay would not have made the
+    entry so, or if its MAC was ``seen`` before.
+    """
     dst = rtnetlink.addr_text(attrs[rtnetlink.NDA_DST]) if rtnetlink.NDA_DST in attrs else ""
     exact = dst and not seen and state & rtnetlink.NUD_PERMANENT and not any(kind in attrs for kind in _FOREIGN)
     return dst if exact else f"?{dst}"
@@ -157,6 +171,7 @@ def _removes(op: EntryOp) -> bool:
 
 
 def _tolerable(op: EntryOp, code: int) -> bool:
+    """Returns whether the errno only says that an entry to be removed is gone already."""
     return _removes(op) and code in rtnetlink.GONE
 
 

@@ -23,7 +23,8 @@ from pyswarm.overlay.linux import rtnetlink
 
 _LIBRARY = "libnftables.so.1"
 _MAX_SHOWN = 400
-#: select() allows 1024; the rest is for what other threads open at the same moment.
+#: The file descriptor from which on ``nft`` is run instead of the library. select() allows 1024, and the rest is
+#: for what other threads open at the same moment.
 _HIGHEST_DESCRIPTOR = 960
 _PROGRAM_TIMEOUT_S = 60.0
 #: Held in every call that may use the library's list of devices. All contexts share that list, and the process
@@ -32,7 +33,9 @@ _LIBRARY_LOCK = threading.Lock()
 
 
 class _Format(NamedTuple):
-    """How output is printed: the flags of nftables/libnftables.h, and the same as options of ``nft``."""
+    """An output format of nftables, both as the flags of nftables/libnftables.h and as the options of the ``nft``
+    command.
+    """
 
     flags: int
     options: tuple[str, ...]
@@ -44,7 +47,9 @@ _JSON = _Format(1 << 4 | _NUMERIC.flags, ("--json", *_NUMERIC.options))
 
 
 class Nft:
-    """A context of libnftables, for one thread. Raises OverlayError if the library is missing."""
+    """Runs nftables commands through libnftables, or through the ``nft`` program if this process has too many open
+    files for the library. It is for one thread. Raises OverlayError if the library is missing.
+    """
 
     def __init__(self) -> None:
         try:
@@ -84,7 +89,7 @@ class Nft:
         self.close()
 
     def close(self) -> None:
-        """Frees the context."""
+        """Frees the context of libnftables, and closes its socket."""
         if self._context:
             with _LIBRARY_LOCK:
                 self._library.nft_ctx_free(self._context)
@@ -102,8 +107,9 @@ class Nft:
         return self._run(command, _HANDLES)
 
     def listing(self, command: str) -> list[dict[str, Any]]:
-        """Returns what a ``list`` command finds, as nftables' JSON objects. Raises OverlayError, also when it does
-        not exist."""
+        """Runs a ``list`` command, and returns its output as nftables' JSON objects. Raises OverlayError, also if
+        the object to list does not exist.
+        """
         output = self._run(command, _JSON)
         try:
             found: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
@@ -124,6 +130,7 @@ class Nft:
         return output.decode(errors="replace")
 
     def _in_library(self, commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+        """Runs commands through libnftables, and returns its status (0 for success), output and error output."""
         self._library.nft_ctx_output_set_flags(self._context, form.flags)
         with _LIBRARY_LOCK:
             failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
@@ -132,6 +139,7 @@ class Nft:
 
 
 def _in_program(commands: str, form: _Format) -> tuple[int, bytes, bytes]:
+    """Runs commands through the ``nft`` program, and returns its exit code, output and error output."""
     # A batch may be too long for an argument. With --json, nft would read a file as JSON first.
     source, batch = ([commands], "") if form is _JSON else (["--file", "-"], f"{commands}\n")
     try:
@@ -149,7 +157,9 @@ def _in_program(commands: str, form: _Format) -> tuple[int, bytes, bytes]:
 
 
 def _next_descriptor() -> int:
-    """Returns the descriptor that the next open file gets. Raises OverlayError if there is none left."""
+    """Returns the lowest free file descriptor, which the next opened file gets. Raises OverlayError if none is
+    left.
+    """
     try:
         probe = os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC)
     except OSError as exc:
@@ -159,8 +169,8 @@ def _next_descriptor() -> int:
 
 
 def _netfilter_socket(descriptor: int) -> socket.socket | None:
-    """Returns a duplicate of the socket that the library has just opened; None if another thread took the
-    descriptor.
+    """Returns a duplicate of the netlink socket that libnftables has just opened at ``descriptor``. Returns None
+    if another thread took that descriptor.
 
     Closing the last descriptor of the socket waits some 10 ms for the kernel. With a duplicate, that does not
     happen while the library's lock is held.

@@ -1,7 +1,7 @@
 """Builds and sends netlink messages that change nftables.
 
-libnftables would translate the same commands for each container, which takes milliseconds. Messages are built once
-for all. The numbers are those of ``NFT_MSG_*`` and ``NFTA_*``.
+libnftables would translate the same commands again for each container, which takes milliseconds. These messages
+are built once for all containers. The numbers are those of the kernel's ``NFT_MSG_*`` and ``NFTA_*``.
 """
 
 import errno
@@ -43,15 +43,21 @@ Message = tuple[int, int, bytes]
 
 
 class TableSocket(NetfilterSocket):
-    """For one thread, in the network namespace that the thread is in."""
+    """A netlink socket that applies batches of nftables messages as transactions. It is for one thread, and
+    belongs to the network namespace in which it was opened.
+    """
 
     def nft_generation(self) -> int:
-        """Returns the number of the last change to any table of the namespace. Raises OSError."""
+        """Returns the generation of the namespace's nftables ruleset, a counter that each transaction increases.
+        Raises OSError.
+        """
         found = self.attributes(_GET_GENERATION, _NEW_GENERATION, NFGENMSG.pack(socket.AF_UNSPEC, 0, 0))
         return int(BE32.unpack(found[1])[0])
 
     def duplicate(self) -> socket.socket:
-        """Returns another descriptor of this socket, which keeps the tables that it owns."""
+        """Returns a duplicate of this socket. While the duplicate is open, the kernel keeps the nftables tables
+        that the socket owns.
+        """
         return self._socket.dup()
 
     def commit(self, batch: bytes, nft_generation: int | None = None) -> None:
@@ -72,18 +78,25 @@ class TableSocket(NetfilterSocket):
 
 
 def next_nft_generation(nft_generation: int) -> int:
-    """Returns the number after one change. It is never 0."""
+    """Returns the generation that the nftables ruleset has after one more transaction. The counter wraps at 32
+    bits and skips 0.
+    """
     return (nft_generation + 1) & 0xFFFFFFFF or 1
 
 
 def was_overtaken(refusal: OSError) -> bool:
-    """Whether a change was refused because of another one since the given generation."""
+    """Returns whether the kernel refused a transaction because the nftables ruleset has changed since the expected
+    generation.
+    """
     return refusal.errno == errno.ERESTART
 
 
 def packed(table: str, messages: Sequence[Message], family: int = socket.AF_INET) -> bytes:
-    """Returns the batch for ``TableSocket.commit``. Only the last message is acknowledged, and recognized by its
-    number; the others are reported only if they fail."""
+    """Encodes messages for one nftables table as a batch for ``TableSocket.commit``.
+
+    Only the last message asks for an acknowledgement, which is recognized by its sequence number. The kernel
+    reports the other messages only if they fail.
+    """
     if not messages:
         return b""
     last = len(messages) - 1
@@ -100,26 +113,29 @@ def packed(table: str, messages: Sequence[Message], family: int = socket.AF_INET
 
 
 def _frame(kind: int, attrs: bytes = b"") -> bytes:
+    """Returns the message that begins or ends a batch."""
     return rtnetlink.message(kind, _REQUEST, 0, NFGENMSG.pack(socket.AF_UNSPEC, 0, _SUBSYSTEM) + attrs)
 
 
 def element(data: bytes) -> bytes:
-    """Returns an element of a set or map."""
+    """Wraps the attributes of one element of an nftables set or map in a netlink attribute."""
     return attr(1 | NESTED, data)
 
 
 def put_elements(of: bytes, elements: Iterable[bytes], more: bytes = b"") -> Iterator[Message]:
-    """Adds elements to a set or map."""
+    """Yields the messages that add elements to the set or map named ``of``. ``more`` has further attributes for
+    each message.
+    """
     return _elements(NEW_ELEMENTS, CREATE, attr(2, of) + more, elements)
 
 
 def take_elements(of: bytes, elements: Iterable[bytes]) -> Iterator[Message]:
-    """Removes elements from a set or map."""
+    """Yields the messages that remove elements from the set or map named ``of``."""
     return _elements(DEL_ELEMENTS, 0, attr(2, of), elements)
 
 
 def flush_set(of: bytes) -> Message:
-    """Removes all elements from a set or map."""
+    """Returns the message that removes all elements from the set or map named ``of``."""
     return DEL_ELEMENTS, 0, attr(2, of)
 
 
@@ -130,53 +146,61 @@ def _elements(kind: int, flags: int, where: bytes, elements: Iterable[bytes]) ->
 
 
 def output_nat_chain(chain: bytes, priority: int) -> Message:
-    """Makes a chain that sees the first packet of each flow that begins in the namespace."""
+    """Returns the message that creates a NAT chain at the hook output. Such a chain sees the first packet of each
+    flow that begins in the namespace.
+    """
     hook = attr(1, _OUTPUT) + attr(2, BE32.pack(priority & 0xFFFFFFFF))
     return NEW_CHAIN, CREATE, attr(3, chain) + attr(7, name("nat")) + attr(5, _ACCEPT) + attr(4 | NESTED, hook)
 
 
 def rule(chain: bytes, *expressions: bytes) -> Message:
-    """Appends a rule to a chain."""
+    """Returns the message that appends a rule with these expressions to a chain."""
     return NEW_RULE, CREATE | _APPEND, attr(2, chain) + attr(4 | NESTED, b"".join(expressions))
 
 
 def expression(kind: str, data: bytes) -> bytes:
-    """Returns a part of a rule."""
+    """Returns the netlink attribute for one expression of an nftables rule. ``kind`` is its name, such as
+    ``cmp``.
+    """
     return attr(1 | NESTED, attr(1, name(kind)) + attr(2 | NESTED, data))
 
 
 def protocol() -> bytes:
-    """Loads ``meta l4proto`` into the register."""
+    """Returns the expression that loads the packet's transport protocol (``meta l4proto``) into the register."""
     return expression("meta", number(2, L4PROTO) + attr(1, REGISTER))
 
 
 def payload(header: int, *, offset: int, size: int) -> bytes:
-    """Loads ``size`` bytes of one of the packet's headers into the register."""
+    """Returns the expression that loads ``size`` bytes from one of the packet's headers into the register."""
     where = attr(2, BE32.pack(header)) + attr(3, BE32.pack(offset)) + attr(4, BE32.pack(size))
     return expression("payload", attr(1, REGISTER) + where)
 
 
 def compare(with_: bytes, operator: bytes = _EQUAL) -> bytes:
-    """Compares the register with a value: the rule continues if they are equal."""
+    """Returns the expression that compares the register with a value. By default, the rule continues only if they
+    are equal.
+    """
     return expression("cmp", attr(1, REGISTER) + attr(2, operator) + value(3, with_))
 
 
 def value(kind: int, data: bytes) -> bytes:
-    """Returns an attribute that contains plain data."""
+    """Returns a nested netlink attribute that holds ``data`` as a constant value of nftables."""
     return attr(kind | NESTED, attr(1, data))
 
 
 def number(kind: int, given: int) -> bytes:
-    """Returns an attribute that contains a 32-bit number."""
+    """Returns a netlink attribute that holds a 32-bit big-endian number."""
     return attr(kind, BE32.pack(given))
 
 
 def dnat(register_attr: int) -> bytes:
-    """Sets the destination address (``NAT_ADDR_REGISTER``) or port (``NAT_PORT_REGISTER``) to the register."""
+    """Returns the DNAT expression that takes the new destination address (``NAT_ADDR_REGISTER``) or port
+    (``NAT_PORT_REGISTER``) from the register.
+    """
     kind = number(NAT_TYPE, DNAT) + number(NAT_FAMILY, socket.AF_INET)
     return expression("nat", kind + attr(register_attr, REGISTER))
 
 
 def name(text: str) -> bytes:
-    """Returns a text as the kernel stores it."""
+    """Returns the text as bytes with a terminating zero, as the kernel expects names."""
     return text.encode() + b"\0"

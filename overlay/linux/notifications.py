@@ -1,4 +1,4 @@
-"""Receives what the kernel reports by netlink, on the event loop."""
+"""Receives the kernel's netlink notifications on the event loop."""
 
 import asyncio
 import errno
@@ -15,16 +15,17 @@ from pyswarm.overlay.linux import nsid
 log = get_logger("overlay")
 
 _READS_AT_ONCE = 64
-#: An engine that starts a container causes more than a hundred reports, one by one. So after some were read, those
-#: of this time are read together.
+#: The pause after the socket was read empty. An engine that starts a container causes more than a hundred
+#: notifications, one by one, and the pause lets them be read together.
 _REST_S = 0.05
 _RECEIVE_BUFFER_BYTES = 8 << 20
 _SO_RCVBUFFORCE = 33  # beyond the host's limit for ordinary sockets
 
 
 def _enlarge(sock: socket.socket) -> None:
-    """Makes room for the reports caused by a pass over thousands of entries. If some are lost, that only costs
-    another pass."""
+    """Enlarges a socket's receive buffer, so that it holds the notifications caused by a change of thousands of
+    entries. If some are lost, that only costs another reconciliation.
+    """
     try:
         sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _RECEIVE_BUFFER_BYTES)
     except PermissionError:
@@ -32,7 +33,9 @@ def _enlarge(sock: socket.socket) -> None:
 
 
 class KernelNotifications:
-    """Base of what listens to reports. Calls ``on_change`` if one matters, or if some were lost."""
+    """The base class of listeners for netlink notifications. It calls ``on_change`` when the subclass finds a
+    notification relevant, or when notifications were lost.
+    """
 
     #: What the reports are about, for messages to users.
     _subject: ClassVar[str]
@@ -46,7 +49,9 @@ class KernelNotifications:
         self._is_held = False
 
     def start(self) -> None:
-        """Subscribes in the network namespace of this process. Raises OverlayError."""
+        """Opens the netlink socket in this process's network namespace, and starts reading it on the event loop.
+        Raises OverlayError.
+        """
         kind = socket.SOCK_RAW | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
         try:
             sock = socket.socket(socket.AF_NETLINK, kind, self._protocol)
@@ -74,7 +79,9 @@ class KernelNotifications:
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """Leaves reports that arrive inside the block unread until it ends."""
+        """Pauses the reading of notifications for the duration of the block. Notifications that arrive meanwhile
+        are read afterwards.
+        """
         self._is_held = True
         self._pause()
         try:
@@ -84,9 +91,11 @@ class KernelNotifications:
             self._listen()
 
     def _subscribe(self, sock: socket.socket) -> None:
+        """Binds the socket to the netlink groups that the subclass wants to receive."""
         raise NotImplementedError
 
     def _matters(self, data: bytes) -> bool:
+        """Returns whether a datagram of notifications is a reason to call ``on_change``."""
         raise NotImplementedError
 
     def _readable(self) -> None:
@@ -97,11 +106,11 @@ class KernelNotifications:
             self._on_change()
 
     def _received(self) -> Iterator[tuple[bytes, int] | None]:
-        """Yields each datagram that has arrived, with the number of its network namespace, or None if some were
-        lost: then everything has to be compared.
+        """Yields each datagram that has arrived, with the ID of its network namespace. Yields None if datagrams
+        were lost, so that the caller compares everything.
 
-        The kernel says once that it lost some, and goes on losing until all others are read. So None comes after
-        those.
+        The kernel reports a loss only once, and goes on dropping datagrams until the socket is read empty. So None
+        comes last.
         """
         for done in itertools.count():
             if self._socket is None:

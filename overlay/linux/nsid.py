@@ -1,6 +1,7 @@
-"""Netlink messages about network namespaces other than that of this process, such as containers'.
+"""Helps to receive netlink messages from other network namespaces, such as those of containers.
 
-A namespace that is connected to this one by a pair of devices has a number here, which comes with each message.
+A namespace that is connected to this process's namespace by a veth pair has an ID (nsid) here, which comes with
+each message.
 """
 
 import socket
@@ -17,12 +18,16 @@ ANCILLARY_BYTES = socket.CMSG_SPACE(_NSID.size)
 
 
 def hear_all(sock: socket.socket) -> None:
-    """Lets a netlink socket receive messages from every namespace that has a number here. Raises OSError."""
+    """Lets a netlink socket receive messages from every network namespace that has an ID (nsid) in its own. Raises
+    OSError.
+    """
     sock.setsockopt(_SOL_NETLINK, _LISTEN_ALL_NSID, 1)
 
 
 def origin(ancillary: Iterable[tuple[int, int, bytes]]) -> int:
-    """Returns the number of the namespace that a message is from, or HERE."""
+    """Returns the ID of the network namespace that a netlink message is from, read from its ancillary data.
+    Returns HERE for the socket's own namespace.
+    """
     for level, kind, data in ancillary:
         if (level, kind) == (_SOL_NETLINK, _LISTEN_ALL_NSID):
             return parse(data)
@@ -30,5 +35,5 @@ def origin(ancillary: Iterable[tuple[int, int, bytes]]) -> int:
 
 
 def parse(data: bytes) -> int:
-    """Returns a number as the kernel writes it; HERE if it is none."""
+    """Decodes a network namespace ID from the kernel's four bytes. Returns HERE for data of another length."""
     return int(_NSID.unpack(data)[0]) if len(data) == _NSID.size else HERE

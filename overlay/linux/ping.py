@@ -18,7 +18,7 @@ _HEADER = struct.Struct("!BBHHH")
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE, _SO_TIMESTAMPNS = 32, 33, 35
 #: Linux' numbers, which Python does not name: fragment nothing, and ignore reports that a packet is too large.
 _IP_MTU_DISCOVER, _IP_PMTUDISC_PROBE = 10, 3
-#: Full-size answers of a hundred hosts overflow the default buffer.
+#: The size of the socket's buffers. Full-size answers of a hundred hosts would overflow the default.
 _BUFFER_BYTES = 8 << 20
 _HEADERS_BYTES = 28  # of IPv4 and ICMP
 _TRIES = 3
@@ -31,7 +31,9 @@ Request = tuple[str, int]
 
 
 def checksum(data: bytes) -> int:
-    """RFC 1071: the ones' complement of the ones' complement sum of all 16-bit words."""
+    """Returns the Internet checksum of RFC 1071: the ones' complement of the ones' complement sum of all 16-bit
+    words.
+    """
     if len(data) % 2:
         data += b"\0"
     total: int = sum(struct.unpack(f"!{len(data) // 2}H", data))
@@ -41,13 +43,15 @@ def checksum(data: bytes) -> int:
 
 
 def echo_request(ident: int, number: int, payload: bytes = _PAYLOAD) -> bytes:
-    """Returns a request (RFC 792) without the IP header, which the kernel adds."""
+    """Returns an ICMP echo request (RFC 792) without the IP header, which the kernel adds."""
     unsummed = _HEADER.pack(_ECHO_REQUEST, 0, 0, ident, number) + payload
     return _HEADER.pack(_ECHO_REQUEST, 0, checksum(unsummed), ident, number) + payload
 
 
 def read_reply(packet: bytes, ident: int) -> int | None:
-    """Returns the number of the request that an IPv4 packet answers; None if it does not answer one of ours."""
+    """Returns the sequence number of the ICMP echo reply in an IPv4 packet. Returns None if the packet is no echo
+    reply with the identifier ``ident``.
+    """
     if len(packet) < 20 or packet[0] >> 4 != 4:
         return None
     head = (packet[0] & 0xF) * 4
@@ -59,17 +63,22 @@ def read_reply(packet: bytes, ident: int) -> int | None:
 
 
 def ping(addrs: Mapping[str, str], device: str, timeout_s: float) -> dict[str, Echo]:
-    """Sends small requests to all ``addrs`` (name -> address) at once, and up to three times within ``timeout_s``;
-    returns how each answered. An empty ``device`` leaves the choice to the routes.
+    """Pings all ``addrs`` (name -> address) at once, each up to three times within ``timeout_s``, and returns the
+    round-trip time or error for each name. With an empty ``device``, the routes choose the interface.
 
-    Raises OverlayError when nothing can be sent through ``device`` at all.
+    Raises OverlayError if nothing can be sent through ``device`` at all.
     """
     echoes = ping_sizes({(addr, SMALL_BYTES) for addr in addrs.values()}, device, timeout_s)
     return {name: echoes[addr, SMALL_BYTES] for name, addr in addrs.items()}
 
 
 def ping_sizes(requests: Collection[Request], device: str, timeout_s: float) -> dict[Request, Echo]:
-    """Does the same as `ping` with packets of given sizes, which are not fragmented."""
+    """Sends a ping of the given size to each address in ``requests``, all at once and without fragmentation, and
+    returns the round-trip time or error for each request.
+
+    Each is tried up to three times within ``timeout_s``. Raises OverlayError if nothing can be sent through
+    ``device`` at all.
+    """
     if not requests:
         return {}
     ident = int.from_bytes(os.urandom(2), "big")
@@ -87,8 +96,10 @@ def ping_sizes(requests: Collection[Request], device: str, timeout_s: float) -> 
 
 
 def _arrived(beside: list[tuple[int, int, bytes]]) -> float:
-    """Returns when the kernel received the packet, as this thread may have waited for others of the process
-    since."""
+    """Returns the time at which the kernel received a packet, from the packet's ancillary data, or the current
+    time if that has no timestamp. This thread may have read the packet much later, after waiting for other
+    threads.
+    """
     for level, kind, data in beside:
         if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS):
             seconds, nanoseconds = struct.unpack("qq", data[:16])

@@ -1,7 +1,8 @@
-"""Raw rtnetlink for what comes in thousands: FDB and neighbour entries, read in dumps and written in batches.
+"""A minimal rtnetlink client for objects that come in thousands: FDB and neighbour entries, which are read in
+dumps and written in batches.
 
 pyroute2 takes some 300 us for each entry, most of it building and decoding general messages. These messages have
-one fixed header and at most four attributes, so they are packed and parsed here by hand, about a hundred times
+one fixed header and at most four attributes, so they are packed and parsed here directly, about a hundred times
 faster. Devices are read here too, as every pass needs them. Changes of devices are rare, and go through pyroute2.
 """
 
@@ -32,7 +33,7 @@ RTMGRP_LINK, RTMGRP_NEIGH, RTMGRP_IPV4_IFADDR = 0x1, 0x4, 0x10
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_LINKINFO, IFLA_INFO_KIND = 1, 3, 18, 1
 _IFLA_EVENT, _FEATURES_CHANGED = 44, struct.pack("=I", 2)
 _IFLA_LINK, _IFLA_MASTER, _IFLA_EXT_MASK, _IFLA_LINK_NETNSID, _IFLA_TARGET_NETNSID = 5, 10, 29, 37, 46
-#: Statistics are half of what the kernel returns for a device.
+#: The flag that leaves out a device's statistics, which are half of what the kernel returns for it.
 _WITHOUT_STATISTICS = struct.pack("=I", 8)
 _IFF_LOWER_UP = 0x10000
 _IFA_ADDRESS, _IFA_LOCAL, _IFA_TARGET_NETNSID = 1, 2, 10
@@ -62,8 +63,9 @@ Attrs = dict[int, bytes]
 
 
 class Veth(msgspec.Struct, frozen=True):
-    """One end of a pair of devices. ``master`` is 0 if it is no port. ``peer`` is the index of the other end, and
-    ``peer_nsid`` the number of that end's namespace, if it is another."""
+    """One end of a veth pair. ``master`` is the index of its bridge, or 0. ``peer`` is the index of the other end,
+    and ``peer_nsid`` the ID of that end's network namespace, or None if it is the same namespace.
+    """
 
     index: int
     name: str
@@ -74,7 +76,9 @@ class Veth(msgspec.Struct, frozen=True):
 
 
 def parse_attrs(data: bytes, start: int, end: int) -> Attrs:
-    """Returns the attributes in ``data[start:end]``; of duplicates, the last."""
+    """Parses the netlink attributes in ``data[start:end]``, and returns their values by type. If a type occurs
+    twice, the last value wins.
+    """
     attrs: Attrs = {}
     while start + 4 <= end:
         length, kind = _ATTR.unpack_from(data, start)
@@ -86,7 +90,9 @@ def parse_attrs(data: bytes, start: int, end: int) -> Attrs:
 
 
 def _first_attr(data: bytes, start: int, end: int, wanted: int) -> bytes | None:
-    """Returns the first attribute of that kind; None if there is none. Stops reading once it is found."""
+    """Returns the value of the first netlink attribute of type ``wanted``, or None if there is none. It does not
+    parse the later attributes.
+    """
     while start + 4 <= end:
         length, kind = _ATTR.unpack_from(data, start)
         if kind == wanted:
@@ -121,22 +127,26 @@ def link(data: bytes, start: int, end: int) -> tuple[int, int, str]:
 
 
 def port_state(data: bytes, start: int, end: int) -> tuple[int, bool]:
-    """Returns the index of the bridge in a link message, and whether its port has a carrier."""
+    """Parses a link message, and returns the index of the device's bridge (0 if it has none) and whether the
+    device has a carrier.
+    """
     master = _first_attr(data, start + _IFINFO.size, end, _IFLA_MASTER) or b""
     return int.from_bytes(master, sys.byteorder), bool(_IFINFO.unpack_from(data, start)[3] & _IFF_LOWER_UP)
 
 
 def is_about_features(data: bytes, start: int, end: int) -> bool:
-    """Whether a link message only reports which work the device can take over from the processor."""
+    """Returns whether a link message only reports a change of the device's offload features."""
     return _first_attr(data, start + _IFINFO.size, end, _IFLA_EVENT) == _FEATURES_CHANGED
 
 
 def _kind(attrs: Attrs) -> str:
+    """Returns a device's kind, such as ``bridge`` or ``veth``, from its attributes."""
     info = attrs.get(IFLA_LINKINFO, b"")
     return text(parse_attrs(info, 0, len(info)).get(IFLA_INFO_KIND, b""))
 
 
 def _device(data: bytes) -> tuple[int, int, Attrs]:
+    """Returns (index, flags, attributes) from the body of a link message."""
     _, _, index, flags, _ = _IFINFO.unpack_from(data)
     return index, flags, parse_attrs(data, _IFINFO.size, len(data))
 
@@ -151,7 +161,9 @@ def _veth(index: int, attrs: Attrs) -> Veth:
 
 
 def _target(kind: int, nsid: int | None) -> bytes:
-    """Returns the attribute that directs a request to the namespace with this number; nothing for this one."""
+    """Returns the netlink attribute that directs a request to the network namespace ``nsid``. Returns no bytes for
+    None, which means the socket's own namespace.
+    """
     return b"" if nsid is None else attr(kind, struct.pack("=i", nsid))
 
 
@@ -162,7 +174,7 @@ def local_address(data: bytes, start: int, end: int) -> str:
 
 
 def text(value: bytes) -> str:
-    """Returns a string that ends with a zero byte."""
+    """Decodes a zero-terminated string from a netlink attribute."""
     return value.rstrip(b"\0").decode(errors="replace")
 
 
@@ -178,19 +190,21 @@ def addr_text(value: bytes) -> str:
 
 
 def addr_bytes(addr: str) -> bytes:
-    """Reverses `addr_text`."""
+    """Returns an IPv4 or IPv6 address as 4 or 16 bytes."""
     return ipaddress.IPv6Address(addr).packed if ":" in addr else socket.inet_aton(addr)
 
 
 def attr(kind: int, value: bytes) -> bytes:
-    """Returns one attribute, padded."""
+    """Encodes one netlink attribute, padded to a multiple of four bytes."""
     return _ATTR.pack(4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
 def entry_message(
     *, put: bool, family: int, index: int, state: int, flags: int, dst: bytes = b"", lladdr: bytes = b""
 ) -> bytes:
-    """Returns a request to put (create or replace) or to remove an entry. Sending fills in the sequence number."""
+    """Returns the netlink request that creates or replaces (``put``) an FDB or neighbour entry, or else removes
+    it. `RouteSocket.send` fills in the sequence number.
+    """
     body = _NDMSG.pack(family, index, state, flags, 0)
     if dst:
         body += attr(NDA_DST, dst)
@@ -205,34 +219,41 @@ def link_message(index: int, attrs: bytes) -> bytes:
 
 
 def request(kind: int, body: bytes, *, put: bool, exclusive: bool = False) -> bytes:
-    """Returns a request to put something (replacing what is there, unless ``exclusive``) or to remove it. Sending
-    fills in the sequence number, and which of many requests is acknowledged."""
+    """Returns a netlink request of type ``kind`` for `RouteSocket.send`, which fills in the sequence number.
+
+    With ``put``, the request has the flags to create an object, and to replace an existing object unless
+    ``exclusive`` is set. Without ``put`` it has none of these flags, as for a removal or a change.
+    """
     put_mode = _NLM_F_CREATE | (_NLM_F_EXCL if exclusive else _NLM_F_REPLACE)
     mode = _NLM_F_REQUEST | _NLM_F_ACK | (put_mode if put else 0)
     return _HEADER.pack(16 + len(body), kind, mode, 0, 0) + body
 
 
 def message(kind: int, flags: int, seq: int, body: bytes) -> bytes:
-    """Returns a message with this header and body."""
+    """Returns a netlink message with this type, flags, sequence number and body."""
     return _HEADER.pack(_HEADER.size + len(body), kind, flags, seq, 0) + body
 
 
 def _query(kind: int, seq: int, body: bytes, *, dump: bool = False) -> bytes:
-    """Returns a request for a dump, or one that is acknowledged."""
+    """Returns a netlink request that asks for a dump if ``dump`` is set, and otherwise for an acknowledgement."""
     flags = _NLM_F_REQUEST | (_NLM_F_DUMP if dump else _NLM_F_ACK)
     return _HEADER.pack(16 + len(body), kind, flags, seq, 0) + body
 
 
 def check(data: bytes, start: int, end: int) -> None:
-    """Raises the OSError in a message that ends a dump or refuses a request, if it has one."""
+    """Raises OSError if the body of an NLMSG_ERROR or NLMSG_DONE message, ``data[start:end]``, has an error code
+    other than 0.
+    """
     code = -_ERRNO.unpack_from(data, start)[0] if end - start >= 4 else 0
     if code:
         raise OSError(code, os.strerror(code))
 
 
 class RouteSocket:
-    """A blocking netlink socket for one thread; its protocol is rtnetlink by default. Without a ``port_id``
-    the kernel chooses one."""
+    """A blocking netlink socket for one thread, which reads devices, addresses, and FDB and neighbour entries, and
+    sends requests in batches. Its protocol is rtnetlink by default. Without a ``port_id``, the kernel chooses the
+    port ID.
+    """
 
     def __init__(self, family: int = socket.NETLINK_ROUTE, port_id: int = 0) -> None:
         self._seq = 0
@@ -271,7 +292,7 @@ class RouteSocket:
         return self._of_kind(kind, self._links(kind))
 
     def veths(self, nsid: int | None = None) -> Iterator[Veth]:
-        """Yields the veths here, or in the namespace with this number."""
+        """Yields the veth devices of the socket's network namespace, or of the namespace with the ID ``nsid``."""
         return (_veth(index, attrs) for index, _, attrs in self._of_kind("veth", self._links("veth", nsid)))
 
     def veth(self, index: int) -> Veth | None:
@@ -285,6 +306,9 @@ class RouteSocket:
         return _veth(index, attrs) if _kind(attrs) == "veth" else None
 
     def _links(self, kind: str, nsid: int | None = None) -> list[bytes]:
+        """Returns the raw link messages of the devices of one kind. The kernel may include devices of other
+        kinds.
+        """
         info = attr(IFLA_INFO_KIND, kind.encode() + b"\0")
         body = _IFINFO.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + attr(IFLA_LINKINFO | _NLA_F_NESTED, info)
         body += _target(_IFLA_TARGET_NETNSID, nsid)
@@ -292,7 +316,9 @@ class RouteSocket:
 
     @staticmethod
     def _of_kind(kind: str, links: Iterable[bytes]) -> Iterator[tuple[int, int, Attrs]]:
-        """Filters again: a kernel that has never had a device of this kind returns all devices."""
+        """Parses link messages, and yields (index, flags, attributes) of the devices of this kind. The request has
+        a filter too, but a kernel that has never had a device of this kind ignores it.
+        """
         return (device for device in map(_device, links) if _kind(device[2]) == kind)
 
     def link(self, index: int) -> tuple[int, Attrs]:
@@ -302,8 +328,9 @@ class RouteSocket:
         return flags, attrs
 
     def free_veths(self) -> Iterator[tuple[str, int, bytes]]:
-        """Yields (name, index of the other end, number of the other end's namespace) of each veth here that is no
-        port of anything and leads to another namespace."""
+        """Yields each veth device that is on no bridge and whose peer is in another network namespace, as (name,
+        index of the peer, ID of the peer's namespace).
+        """
         # Nearly all are ports of a bridge, so these are sorted out first.
         free = [
             data
@@ -316,7 +343,9 @@ class RouteSocket:
                 yield text(attrs[IFLA_IFNAME]), peer, attrs[_IFLA_LINK_NETNSID]
 
     def mac(self, index: int, nsid: bytes = b"") -> bytes:
-        """Returns the MAC of a device, here or in the namespace of this number; empty if the device is gone."""
+        """Returns the MAC of a device in the socket's network namespace, or in the namespace with the ID ``nsid``.
+        The result is empty if the device is gone.
+        """
         where = attr(_IFLA_TARGET_NETNSID, nsid) if nsid else b""
         try:
             data = self.ask(RTM_GETLINK, RTM_NEWLINK, _IFINFO.pack(socket.AF_UNSPEC, 0, index, 0, 0) + where)
@@ -333,8 +362,9 @@ class RouteSocket:
     def held_addresses(
         self, family: int = socket.AF_UNSPEC, nsid: int | None = None
     ) -> Iterator[tuple[int, str, int]]:
-        """Yields (index of the device, address, prefix length) of every address here, or in the namespace with
-        this number."""
+        """Yields (index of the device, address, prefix length) of every IP address in the socket's network
+        namespace, or in the namespace with the ID ``nsid``.
+        """
         body = _IFADDR.pack(family, 0, 0, 0, 0) + _target(_IFA_TARGET_NETNSID, nsid)
         for data in self.dump(RTM_GETADDR, RTM_NEWADDR, body):
             _, prefix_length, _, _, index = _IFADDR.unpack_from(data)
@@ -344,8 +374,9 @@ class RouteSocket:
                 yield index, addr_text(held), prefix_length
 
     def give_up_waiting(self, addrs: Collection[str]) -> None:
-        """Drops packets that wait until the MAC of one of ``addrs`` is known. TCP does not repeat a packet while
-        it is waiting, and would fail when no MAC was found."""
+        """Makes the kernel drop the packets that are queued until ARP resolves one of ``addrs``. TCP does not
+        retransmit a packet while it is queued, and the connection would fail when ARP gives up.
+        """
         found = self.dump(RTM_GETNEIGH, RTM_NEWNEIGH, _NDMSG.pack(socket.AF_INET, 0, 0, 0, 0))
         seen = (neighbour(data, 0, len(data)) for data in found)
         waiting = [
@@ -373,8 +404,9 @@ class RouteSocket:
         return found
 
     def ask(self, request: int, reply: int, body: bytes) -> bytes:
-        """Returns the body of the one message of kind ``reply`` with which the kernel answers ``request``; empty
-        if there is none. Raises OSError when it refuses."""
+        """Sends a request, and returns the body of the kernel's one answer of type ``reply``, or no bytes if there
+        is none. Raises OSError if the kernel refuses.
+        """
         self._seq += 1
         self._socket.send(_query(request, self._seq, body))
         found = b""
@@ -390,7 +422,9 @@ class RouteSocket:
                     return found
 
     def dump(self, request: int, reply: int, body: bytes) -> list[bytes]:
-        """Returns the bodies of all messages of kind ``reply`` with which the kernel answers ``request``."""
+        """Sends a dump request, and returns the bodies of all answers of type ``reply``. It retries if the table
+        changed during the dump, and raises OverlayError if that keeps happening.
+        """
         for _ in range(_DUMP_ATTEMPTS):
             found = self._dump_once(request, reply, body)
             if found is not None:
@@ -398,7 +432,9 @@ class RouteSocket:
         raise OverlayError("the kernel's tables change faster than they can be read")
 
     def _dump_once(self, request: int, reply: int, body: bytes) -> list[bytes] | None:
-        """Reads the table once; returns None if it changed meanwhile."""
+        """Sends one dump request, and returns the bodies of the answers, or None if the table changed during the
+        dump.
+        """
         self._seq += 1
         self._socket.send(_query(request, self._seq, body, dump=True))
         found: list[bytes] = []
@@ -416,9 +452,10 @@ class RouteSocket:
                     return None if interrupted else found
 
     def send(self, requests: Sequence[bytes]) -> list[tuple[int, int]]:
-        """Carries out the requests in order; returns (position, errno) of each that the kernel refused.
+        """Sends the requests to the kernel in order, and returns (position, errno) of each request that it
+        refused.
 
-        After a refused request, the later ones are still carried out.
+        After a refused request, the later requests are still carried out.
         """
         refused: list[tuple[int, int]] = []
         for first in range(0, len(requests), BATCH):

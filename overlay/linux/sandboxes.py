@@ -23,8 +23,12 @@ _U32 = struct.Struct("=I")
 
 
 class Sandboxes:
-    """For one thread; only ``close`` may be called from another. Raises OverlayError if the kernel does not let
-    this process listen."""
+    """Listens for new IPv4 addresses in containers' network namespaces, and finds the path of such a namespace
+    from its ID.
+
+    It is for one thread; only `close` may be called from another. Raises OverlayError if the kernel does not let
+    this process listen.
+    """
 
     def __init__(self) -> None:
         self._numbers: dict[str, int] = {}
@@ -44,7 +48,7 @@ class Sandboxes:
             raise OverlayError(f"cannot hear of containers' addresses: {exc.strerror}") from exc
 
     def close(self) -> None:
-        """Ends ``given``."""
+        """Makes the generator `given` return. It may be called from any thread."""
         os.eventfd_write(self._wake, 1)
 
     def free(self) -> None:
@@ -53,8 +57,9 @@ class Sandboxes:
         os.close(self._wake)
 
     def given(self) -> Iterator[tuple[str, int]]:
-        """Yields each address that an interface in another namespace is given, with that namespace's number, until
-        ``close``. Reports that the kernel had no room for are lost."""
+        """Yields each IPv4 address that is added in another network namespace, with that namespace's ID, until
+        `close` is called. Notifications for which the kernel had no room are lost.
+        """
         poller = select.poll()
         for descriptor in (self._socket.fileno(), self._wake):
             poller.register(descriptor, select.POLLIN)
@@ -71,8 +76,9 @@ class Sandboxes:
                     yield addr, number
 
     def path_of(self, number: int) -> str | None:
-        """Returns the path at which the engine keeps the namespace with this number; None if it is not visible
-        from here. Raises OverlayError."""
+        """Returns the path at which the engine has mounted the network namespace with this ID (nsid), or None if
+        this process cannot see it. Raises OverlayError.
+        """
         try:
             with rtnetlink.RouteSocket() as route:
                 # The kernel takes milliseconds to list the mounts of a host with many containers.
@@ -86,6 +92,9 @@ class Sandboxes:
         return found
 
     def _search(self, route: rtnetlink.RouteSocket, paths: set[str], number: int) -> str | None:
+        """Returns the path among ``paths`` whose network namespace has this ID, or None. It caches the IDs of the
+        other paths, so that later searches can skip them.
+        """
         # An engine removes the file of a namespace long after the namespace, whose number another may have by now.
         self._numbers = {path: known for path, known in self._numbers.items() if path in paths and known != number}
         self._unnumbered &= paths
@@ -100,7 +109,9 @@ class Sandboxes:
 
 
 def _files_in(folder: str) -> set[str]:
-    """Returns the paths of the files in a folder; none without a folder."""
+    """Returns the paths of the files in a directory. The result is empty if ``folder`` is empty or cannot be
+    listed.
+    """
     try:
         return {f"{folder}/{name}" for name in os.listdir(folder)} if folder else set()
     except OSError:
@@ -117,8 +128,9 @@ def _kept() -> set[str]:
 
 
 def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:
-    """Returns the number of the namespace at ``path``; HERE if it has none, as the kernel answers, or if there is
-    no namespace, as it was just removed."""
+    """Returns the ID (nsid) of the network namespace at ``path``. Returns HERE if the namespace has no ID, or was
+    just removed.
+    """
     try:
         opened = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:

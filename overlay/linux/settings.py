@@ -1,5 +1,6 @@
-"""Settings of network devices (``net.ipv4.conf``), in the network namespace of the calling thread, and the
-kernel's report that forwarding was turned off."""
+"""Reads and writes the sysctl settings of network devices (``net.ipv4.conf``) in the calling thread's network
+namespace, and parses the kernel's notification that forwarding was turned off.
+"""
 
 import struct
 from pathlib import Path
@@ -18,7 +19,7 @@ _ALL_DEVICES, _OFF = struct.pack("=i", -1), struct.pack("=i", 0)
 
 
 def read_setting(device: str, name: str) -> str | None:
-    """Returns None if the device does not exist."""
+    """Returns the value of the sysctl ``net.ipv4.conf.<device>.<name>``, or None if the device does not exist."""
     try:
         return (_ROOT / device / name).read_text().strip()
     except OSError:
@@ -26,7 +27,7 @@ def read_setting(device: str, name: str) -> str | None:
 
 
 def disable_ipv6(device: str) -> None:
-    """Does nothing on a host without IPv6, or without the device."""
+    """Turns IPv6 off on a device. Does nothing if the host has no IPv6 or no such device. Raises OverlayError."""
     setting = Path("/proc/sys/net/ipv6/conf", device, "disable_ipv6")
     try:
         if setting.read_text().strip() != "1":
@@ -38,7 +39,9 @@ def disable_ipv6(device: str) -> None:
 
 
 def write_setting(device: str, name: str, value: str) -> None:
-    """Changes a setting; a device that no longer exists is ignored."""
+    """Sets the sysctl ``net.ipv4.conf.<device>.<name>``. A device that no longer exists is ignored. Raises
+    OverlayError.
+    """
     try:
         (_ROOT / device / name).write_text(value)
     except FileNotFoundError:
@@ -48,6 +51,6 @@ def write_setting(device: str, name: str, value: str) -> None:
 
 
 def is_forwarding_off(data: bytes, start: int, end: int) -> bool:
-    """Whether a report about a changed setting says that the host forwards nothing any more."""
+    """Returns whether a netconf notification says that IPv4 forwarding was turned off for all devices."""
     attrs = rtnetlink.parse_attrs(data, start + _HEADER_BYTES, end)
     return attrs.get(_IFINDEX) == _ALL_DEVICES and attrs.get(_FORWARDING) == _OFF

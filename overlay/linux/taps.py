@@ -1,4 +1,4 @@
-"""Makes the forwarder's TAP devices read and change like the kernel's VXLAN devices."""
+"""Lets callers read and change the UDP forwarder's TAP devices in the same way as the kernel's VXLAN devices."""
 
 import errno
 from collections.abc import Iterator, Sequence
@@ -26,7 +26,9 @@ def tunnel_links(route: rtnetlink.RouteSocket) -> dict[str, VxlanLink]:
 
 
 def change_link(changes: LinkChanges, op: LinkOp) -> None:
-    """Carries out one operation on a device of any kind. Raises OverlayError."""
+    """Applies one operation on a device, and involves the UDP forwarder where a TAP device is created or may have
+    been deleted. Raises OverlayError.
+    """
     if isinstance(op, CreateVxlan) and isinstance(op.params, TapParams):
         forwarder.create(op.device, op.params, op.mac)
         changes.apply(SetLink(op.device, mtu=op.mtu, alias=op.alias))
@@ -37,8 +39,9 @@ def change_link(changes: LinkChanges, op: LinkOp) -> None:
 
 
 def change_tap_entries(ops: Sequence[tuple[EntryOp, int]]) -> list[tuple[EntryOp, int]]:
-    """Changes the entries that the forwarder keeps, and returns the other operations. Each comes with the index of
-    its device."""
+    """Sends the FDB operations for TAP devices to the UDP forwarder, and returns the remaining operations, which
+    are for the kernel. Each operation is paired with the index of its device.
+    """
     taps = forwarder.devices()
     changes: dict[int, dict[str, str | None]] = {}
     for_kernel: list[tuple[EntryOp, int]] = []

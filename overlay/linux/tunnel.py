@@ -1,7 +1,8 @@
-"""Makes and removes the tunnel's network namespace and the device in it. Blocking; raises OSError or OverlayError.
+"""Creates and removes the network namespace of the WireGuard tunnel, and the device in it. Blocking; raises
+OSError or OverlayError.
 
-A bind mount keeps the namespace while no process is in it. The kernel removes it with that mount, and with it the
-VXLAN devices whose socket it has.
+A bind mount keeps the namespace while no process is in it. When that mount goes, the kernel removes the namespace,
+and with it the VXLAN devices whose socket is there.
 """
 
 import ctypes
@@ -32,8 +33,9 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def ensure_namespace(path: Path) -> bool:
-    """Makes the namespace unless it exists, and gives it its number on this host. Returns whether either was
-    missing."""
+    """Creates the tunnel's network namespace at ``path`` unless it exists, and gives it its fixed ID (nsid).
+    Returns whether the namespace or its ID was missing.
+    """
     if not os.path.ismount(path):
         path.touch()
         with entered(_OWN):  # returns the thread to the host's namespace
@@ -49,7 +51,9 @@ def ensure_namespace(path: Path) -> bool:
 
 
 def remove_namespace(path: Path, device: str) -> None:
-    """Removes the namespace, if it exists. The device goes first, so that its port is free on return."""
+    """Removes the tunnel's network namespace at ``path``, if it exists. The device is deleted first, so that its
+    UDP port is free on return.
+    """
     if os.path.ismount(path):
         with entered(str(path)):
             if (index := index_of(device)) is not None:
@@ -60,27 +64,32 @@ def remove_namespace(path: Path, device: str) -> None:
 
 
 def device_kind(path: Path, device: str) -> str | None:
-    """Returns ``wireguard`` or ``tun``; None if the namespace has no such device."""
+    """Returns the kind of a device in the network namespace at ``path``: ``wireguard`` or ``tun``. Returns None if
+    there is no such device.
+    """
     with entered(str(path)), RouteSocket() as route:
         index = index_of(device)
         return next((kind for kind in ("wireguard", "tun") for at, _, _ in route.links(kind) if at == index), None)
 
 
 def create_kernel_device(path: Path, device: str) -> None:
-    """Makes a WireGuard device in the namespace. Its UDP socket is in the host's, from where it is asked for."""
+    """Creates a kernel WireGuard device in the network namespace at ``path``. The request is made from the host's
+    namespace, so the device's UDP socket stays there.
+    """
     with path.open("rb") as namespace, _iproute() as ipr:
         ipr.link("add", ifname=device, kind="wireguard", net_ns_fd=namespace.fileno())
 
 
 def move_device(path: Path, device: str) -> None:
-    """Moves a device of the host into the namespace."""
+    """Moves a device from the host's network namespace into the namespace at ``path``."""
     with path.open("rb") as namespace, _iproute() as ipr:
         ipr.link("set", index=socket.if_nametoindex(device), net_ns_fd=namespace.fileno())
 
 
 def set_link(device: str, mtu: int, addrs: Collection[str] | None) -> None:
-    """Sets a device of the calling thread's namespace up, with this MTU, and with exactly these addresses of the
-    tunnel's IP version unless they are None."""
+    """Brings up a device of the calling thread's network namespace, and sets its MTU. Unless ``addrs`` is None,
+    they replace the device's addresses of the tunnel's IP version.
+    """
     index = socket.if_nametoindex(device)
     with RouteSocket() as route:
         flags, attrs = route.link(index)

@@ -10,9 +10,11 @@ _IFLA_MTU = 4
 
 
 def kernel_has(kind: str) -> bool:
-    """Whether the kernel can create devices of this kind, loading a module if necessary. True if it does not say.
+    """Returns whether the kernel can create network devices of this kind, such as ``vxlan``, after loading a
+    module if necessary.
 
-    The request has no settings and an impossible MTU, so it is refused either way, but with different errors.
+    It asks for a device with no settings and an impossible MTU, which the kernel always refuses. Only the error
+    EOPNOTSUPP counts as no, so the result is True in case of doubt.
     """
     info = rtnetlink.attr(rtnetlink.IFLA_LINKINFO, rtnetlink.attr(rtnetlink.IFLA_INFO_KIND, f"{kind}\0".encode()))
     body = bytes(_IFINFO_BYTES) + rtnetlink.attr(_IFLA_MTU, struct.pack("=I", 1)) + info

@@ -35,7 +35,7 @@ _U16, _U32 = struct.Struct("=H"), struct.Struct("=I")
 
 
 def kernel_has_wireguard() -> bool:
-    """Whether the kernel has WireGuard. Asking loads its module."""
+    """Returns whether the kernel supports WireGuard. Asking makes the kernel load its module."""
     try:
         with RouteSocket(_NETLINK_GENERIC) as netlink:
             _family(netlink)
@@ -45,13 +45,13 @@ def kernel_has_wireguard() -> bool:
 
 
 class KernelWireguardDevice:
-    """A WireGuard device in the network namespace of the calling thread."""
+    """Reads and configures a kernel WireGuard device in the calling thread's network namespace."""
 
     def __init__(self, name: str) -> None:
         self._name = attr(_IFNAME, name.encode() + b"\0")
 
     def read(self) -> DeviceStatus:
-        """Returns the configuration and the counters."""
+        """Returns the device's public key and port, and its peers with their handshake times and byte counters."""
         with RouteSocket(_NETLINK_GENERIC) as netlink:
             family = _family(netlink)
             messages = netlink.dump(family, family, _HEADER.pack(_GET_DEVICE, 1) + self._name)
@@ -68,7 +68,7 @@ class KernelWireguardDevice:
         )
 
     def change(self, change: DeviceChange) -> None:
-        """Applies the change, with one message for each peer."""
+        """Applies a change of the device's private key, port and peers, with one netlink message for each peer."""
         own = attr(_PRIVATE_KEY, change.private_key) if change.private_key else b""
         own += attr(_PORT, _U16.pack(change.port)) if change.port else b""
         peers = [_key(key) + attr(_FLAGS, _U32.pack(_REMOVE)) for key in change.remove]
@@ -82,6 +82,7 @@ class KernelWireguardDevice:
 
 
 def _family(netlink: RouteSocket) -> int:
+    """Returns the ID of WireGuard's generic netlink family. Raises OSError if the kernel has no WireGuard."""
     found = netlink.ask(_CONTROL, _CONTROL, _HEADER.pack(_GET_FAMILY, 1) + attr(_FAMILY_NAME, b"wireguard\0"))
     return _number(_attrs(found[_HEADER.size :])[_FAMILY_ID])
 
@@ -130,7 +131,9 @@ def _list(kind: int, items: Iterable[bytes]) -> bytes:
 
 
 def _items(data: bytes) -> list[Attrs]:
-    """Returns the attributes of each item of a list. All items are of kind 0."""
+    """Parses a netlink list, and returns the attributes of each item. All items have the type 0, so `parse_attrs`
+    would keep only the last.
+    """
     items, start = [], 0
     while start < len(data):
         length = _U16.unpack_from(data, start)[0]

@@ -1,9 +1,10 @@
-"""The table of nftables that routes one network's packets between hosts, and the probe that it answers. Pure.
+"""Plans the nftables table that routes one network's packets between hosts without VXLAN, and the probe that this
+table answers. Pure.
 
 The table forwards from device to device: from the bridge's VXLAN port to the data-path interface, and from there
-to the bridge. So the host's routing, connection tracking and firewall never see these packets, and the guard
-needs no exception. Containers keep the same neighbours whichever way a packet takes. A packet that the table does
-not take, as when it was flushed, is sent by VXLAN.
+to the bridge. So the host's routing, connection tracking and firewall never see these packets, and the overlay's
+own firewall (the guard) needs no exception. Containers keep the same neighbours whichever way a packet takes. A
+packet that the table does not take, as when it was flushed, is sent by VXLAN.
 """
 
 import ipaddress
@@ -22,10 +23,10 @@ FAMILY: Final = "netdev"
 TABLE_PREFIX: Final = "pyswarm_routed_"
 #: The map from the address of a container to that of its host.
 ROUTES: Final = "routes"
-#: Forwarding keeps a VLAN tag, with which a container would reach other segments of the hosts' network. An
-#: arriving frame with one belongs to another interface.
+#: Matches only frames without a VLAN tag. Forwarding keeps a tag, with which a container would reach other
+#: segments of the hosts' network. An arriving frame with a tag belongs to another interface.
 _UNTAGGED = "ether type ip"
-#: Forwarding lowers the TTL, which tells an answer from a probe.
+#: The TTL of a probe. Forwarding lowers it, which tells an answer from a probe.
 _PROBE_TTL = 64
 #: A probe's source port is this plus the sender's number in the mesh.
 _FIRST_PROBE_PORT = 49152
@@ -35,17 +36,18 @@ _IP_HEADER_BYTES, _V4_WITHOUT_OPTIONS, _DONT_FRAGMENT, _UDP = 20, 0x45, 0x4000, 
 
 
 class Uplink(msgspec.Struct, frozen=True):
-    """The data-path interface."""
+    """The name and index of the interface that has this host's data-path address."""
 
     name: str
     index: int
 
 
 class RouteProbe(msgspec.Struct, frozen=True):
-    """How to find out which of ``hosts`` (data-path addresses) exchange a network's packets with this host.
+    """Describes the UDP packet that tests which of ``hosts`` (data-path addresses) can exchange a network's
+    packets with this host without encapsulation.
 
-    Both addresses are of the network, since switches and clouds filter by source and by destination. The other
-    kernel sends the packet back as it is, so an answer proves both directions, and the MTU.
+    Its source and destination are both addresses of the network, since switches and clouds filter by either. The
+    other host's kernel sends the packet back as it is, so an answer proves both directions, and the MTU.
     """
 
     device: str
@@ -65,12 +67,12 @@ class RouteProbe(msgspec.Struct, frozen=True):
 
 
 def table_name(vni: int) -> str:
-    """Returns the name of the table of the network with this VNI."""
+    """Returns the name of the nftables table of the routed network with this VNI."""
     return f"{TABLE_PREFIX}{vni}"
 
 
 def plan_probe(want: DesiredNetwork, entries: Entries, uplink: Uplink, mesh_index: int) -> RouteProbe:
-    """Returns the probe of the hosts that have containers on the network."""
+    """Returns the probe that tests direct routing to each host with containers on the network."""
     subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
     source = next(str(addr) for addr in (subnet[-2], subnet[1]) if str(addr) != gateway)
     hosts = frozenset(host for host in entries.fdb.values() if is_ipv4(host))
@@ -87,7 +89,9 @@ def routed_table(
     nodes: Iterable[NodeEntry],
     direct: Collection[str],
 ) -> NftTable:
-    """Returns a network's table, with routes to the containers on the hosts ``direct``."""
+    """Returns the nftables table of a routed network. It sends packets for containers on the hosts ``direct``
+    without VXLAN, delivers such packets from other hosts to the bridge, and answers their probes.
+    """
     subnet, gateway = ipaddress.ip_network(want.network.subnet, strict=False), want.network.gateway
     hosts = {addr: entries.fdb.get(mac, "") for addr, mac in entries.neighbours.items()}
     askers = {
@@ -128,6 +132,9 @@ def routed_table(
 
 
 def _to_device(index: int) -> str:
-    """A constant in disguise. nft would list a plain index as the device's name, and refuse to load a saved
-    ruleset while there is no such device."""
+    """Returns the ``device`` clause of an nft ``fwd`` statement for this interface index.
+
+    The index is written as a ``numgen`` expression with a constant result. nft would list a plain index as the
+    device's name, and refuse to load a saved ruleset while there is no such device.
+    """
     return f"device numgen random mod 1 offset {index}"

@@ -17,8 +17,10 @@ _TOKEN_BYTES = 16
 
 
 def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe, frozenset[str]]:
-    """Probes all hosts of all networks at once, and up to three times within ``timeout_s``; returns the hosts that
-    answered each probe that has any. Raises OverlayError when nothing can be sent at all."""
+    """Sends the probes of all routed networks at once, each up to three times within ``timeout_s``, and returns
+    the hosts that answered each probe. Probes without hosts are left out. Raises OverlayError if nothing can be
+    sent at all.
+    """
     try:
         with ExitStack() as sockets:
             rounds = [_Round(probe, sockets) for probe in probes if probe.hosts]
@@ -32,7 +34,9 @@ def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe
 
 
 class _Round:
-    """One network's probes. Its sockets are its own, so that the packets of many networks fill no buffer."""
+    """Sends one routed network's probe to its hosts, and tracks which have not answered yet. Each network has its
+    own sockets, so that the packets of many networks do not overflow one buffer.
+    """
 
     def __init__(self, probe: RouteProbe, sockets: ExitStack) -> None:
         self.probe = probe
@@ -48,7 +52,7 @@ class _Round:
     def send(self) -> None:
         for token, host in self.waiting.items():
             with suppress(OSError):  # no route, or a full queue: the host stays unanswered
-                # Never by a router, which knows no route to containers.
+                # The probe must not go through a router, which knows no route to containers.
                 self._sender.sendto(self.probe.packet(token), socket.MSG_DONTROUTE, (host, 0))
 
     def receive(self) -> None:
@@ -56,7 +60,9 @@ class _Round:
 
 
 def _addressed_to(addr: str) -> tuple[tuple[int, int, int, int], ...]:
-    """Returns a socket filter that accepts the beginning of packets with this destination (word at 16)."""
+    """Returns a BPF socket filter that accepts only IP packets for this destination (the word at offset 16), cut
+    off after the probe's token.
+    """
     wanted = int(ipaddress.ip_address(addr))
     return (0x20, 0, 0, 16), (0x15, 0, 1, wanted), (0x06, 0, 0, HEADERS_BYTES + _TOKEN_BYTES), (0x06, 0, 0, 0)
 

@@ -21,9 +21,13 @@ _TIMEOUT_S = 1.5
 
 
 class Reachability:
-    """``routes`` returns those of the network with a VNI. ``on_change`` is called with all nodes to which packets
-    are routed, whenever that changes for a network. ``vxlan_mtu`` returns the largest packet that VXLAN carries
-    from a data-path address, and may block."""
+    """Probes the hosts of each routed network, and decides which of them get packets directly and which need
+    VXLAN.
+
+    ``routes`` returns the routing state of the network with a VNI. ``on_change`` is called with all nodes that get
+    packets directly, whenever that changes for a network. ``vxlan_mtu`` returns the largest packet that VXLAN
+    carries from a data-path address, and may block.
+    """
 
     def __init__(
         self,
@@ -47,14 +51,17 @@ class Reachability:
         self._errors: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Probes until cancelled."""
+        """Probes the hosts of all routed networks at regular intervals, until it is cancelled."""
         while True:
             await self._clock.sleep(_INTERVAL_S)
             await self._probe_all()
 
     async def admit(self, network: LocalNetwork) -> None:
-        """Raises OverlayError if a network that was just attached has an MTU that only routed packets can have,
-        and this host would need VXLAN. A network that containers may already use is always admitted."""
+        """Checks that this host can carry a routed network that was just attached. Raises OverlayError if the
+        network's MTU is too large for VXLAN, and some of its packets would need VXLAN.
+
+        A network whose table an earlier daemon has left is always accepted, as containers may be using it.
+        """
         routes = self._routes(network.vni)
         if routes is None or routes.is_adopted or not await self._needs_routes(network):
             return
@@ -63,7 +70,9 @@ class Reachability:
             raise OverlayError(obstacle)
 
     async def check(self) -> tuple[int, list[Finding]]:
-        """Returns how many networks were probed, and those whose MTU is too large for a host that needs VXLAN."""
+        """Probes all routed networks. Returns their number, and a finding for each network that needs VXLAN for
+        some host although its MTU is too large for VXLAN.
+        """
         await self._probe_all()
         networks = self._networks()
         found = [
@@ -94,13 +103,15 @@ class Reachability:
             self._on_change(nodes)
 
     async def _probe(self, networks: list[tuple[LocalNetwork, NetworkRoutes]]) -> bool:
-        """Returns whether other hosts answer than before."""
+        """Probes the hosts of these networks once, and stores which answer in each network's ``direct``. Returns
+        whether that has changed for any network.
+        """
         probed = [(network, routes, probe) for network, routes in networks if (probe := routes.probe) is not None]
         if not probed:
             return False
         answers: dict[RouteProbe, frozenset[str]] = {}
         try:
-            # One thread for all, as a host behind a router makes each round last its timeout.
+            # All networks share one thread, as a host behind a router makes each round last its whole timeout.
             answers = await asyncio.to_thread(answering, [probe for _, _, probe in probed], _TIMEOUT_S)
         except OverlayError as exc:
             for _, routes, _ in probed:
@@ -116,15 +127,19 @@ class Reachability:
         return changed
 
     async def _needs_routes(self, network: LocalNetwork) -> bool:
-        """Whether the network's largest packets do not fit into VXLAN."""
+        """Returns whether the network's MTU is too large for VXLAN, so that the network works only with direct
+        routing.
+        """
         own = self._nodes().get(self._node_id)
         if own is None:
             return False
         return network.mtu > await asyncio.to_thread(self._vxlan_mtu, own.underlay_addr)
 
     def _obstacle(self, network: LocalNetwork, routes: NetworkRoutes) -> str:
-        """Returns why some of the network's packets go by VXLAN; empty if none do. Only hosts with a ready
-        container count, as the others may not have the network's table yet."""
+        """Returns an error message that says why this host cannot route all of a network's packets directly, or an
+        empty string if it can. Only hosts with a ready container count, as other hosts may not have the network's
+        table yet.
+        """
         state = self._state()
         endpoints = state.endpoints.values() if state is not None else ()
         ready = {e.node_id for e in endpoints if e.network_id == network.network_id and e.ready} - {self._node_id}

@@ -1,4 +1,6 @@
-"""Keeps the tables of routed networks equal to their entries and to what probes have found."""
+"""Keeps the nftables table of each routed network in line with the network's containers, and with the hosts that
+answer probes.
+"""
 
 from collections.abc import Collection
 from contextlib import suppress
@@ -25,7 +27,9 @@ from pyswarm.overlay.types.network import DesiredNetwork, Underlay
 
 
 class NetworkRoutes:
-    """One routed network on this host. The prober reads ``probe`` and replaces ``direct`` from another thread."""
+    """The state of one routed network on this host: its nftables table, its probe, and the hosts that get its
+    packets directly. `Reachability` reads ``probe`` and replaces ``direct`` from another thread.
+    """
 
     def __init__(self, vni: int) -> None:
         self.table = TableReconciler(table_name(vni), FAMILY)
@@ -34,27 +38,35 @@ class NetworkRoutes:
         self.is_adopted = adopted is not None
         #: The data-path addresses of the hosts to which packets are routed.
         self.direct = adopted or frozenset()
-        #: None while the table is not in place; then ``error`` may say why.
+        #: The probe to send. It is None while the table is not loaded, and ``error`` may then say why.
         self.probe: RouteProbe | None = None
         self.error = ""
 
 
 class RoutedTables:
-    """Blocking, for one thread at a time."""
+    """Loads, updates and removes the nftables tables of this host's routed networks. Blocking, and for one thread
+    at a time.
+    """
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
         self._networks: dict[int, NetworkRoutes] = {}
 
     def of(self, vni: int) -> NetworkRoutes | None:
-        """Returns the routes of the network with this VNI, if there are any. For any thread."""
+        """Returns the state of the routed network with this VNI, or None if there is none. It may be called from
+        any thread.
+        """
         return self._networks.get(vni)
 
     def keep(
         self, want: DesiredNetwork, state: OverlayState | None, underlay: Underlay, *, compare: bool
     ) -> list[Finding]:
-        """Brings a network's table to its desired state, and returns what was repaired. While the entries are not
-        known, it stays as it is. If it cannot be loaded, VXLAN carries the whole network."""
+        """Brings a routed network's nftables table to its desired state, and returns findings for what was
+        repaired.
+
+        While the network's containers are unknown, the table stays as it is. If it cannot be loaded, it is
+        removed, and VXLAN carries the whole network.
+        """
         if state is None or want.entries is None:
             return []
         if (routes := self._networks.get(want.network.vni)) is None:
@@ -78,7 +90,9 @@ class RoutedTables:
         return [msgspec.structs.replace(found, network=want.network.name) for found in routes.table.damage]
 
     def prune(self, keep_vnis: Collection[int]) -> None:
-        """Removes the tables of all other networks, also those of an earlier process. Raises OverlayError."""
+        """Removes the nftables tables of all routed networks that are not in ``keep_vnis``, including tables that
+        an earlier daemon left. Raises OverlayError.
+        """
         self._networks = {vni: routes for vni, routes in self._networks.items() if vni in keep_vnis}
         kept = {table_name(vni) for vni in keep_vnis}
         with Nft() as nft:

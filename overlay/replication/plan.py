@@ -1,8 +1,8 @@
-"""This host's device for replication, and what keeps everything but DRBD from it. Pure.
+"""Plans this host's device for DRBD replication, and the rules that keep all other traffic away from it. Pure.
 
-The device is VXLAN with its socket behind WireGuard, like those of encrypted networks. Its address is the host's
-own, which Linux would accept on any interface and send from by any route. Routing rules and a table of nftables
-each prevent that by themselves, as a reloaded firewall or network manager may remove either.
+The device is VXLAN with its socket behind WireGuard, like those of encrypted networks. Its address is one of the
+host's own, so Linux would accept it on any interface and send from it by any route. Routing rules and an nftables
+table each prevent that by themselves, as a reloaded firewall or network manager may remove either.
 """
 
 from collections import Counter
@@ -30,11 +30,12 @@ from pyswarm.overlay.types.mesh import (
 from pyswarm.overlay.types.network import ALIAS_PREFIX, CreateVxlan, TunnelDevice, Underlay
 from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 
-#: Marks the rules and the route. The mesh removes those with its own number that it does not know.
+#: The routing protocol number that marks the rules and the route. It differs from the routing mesh's number, as
+#: the mesh removes unknown rules and routes with its own.
 ROUTE_PROTOCOL: Final = 113
-#: Below those of the mesh and of networks.
+#: The VNI of the device. It is below the VNIs of the routing mesh and of networks.
 _VNI: Final = 4094
-#: Before the rules of the mesh and of VPNs.
+#: The priorities of the routing rules. They come before the rules of the routing mesh and of VPNs.
 _LOOKUP_PRIORITY, _BLACKHOLE_PRIORITY = 90, 91
 _ROUTE: Final = MeshRoute(4_089_000, "0.0.0.0", device=REPLICATION_DEVICE)  # noqa: S104 - a destination
 _DEVICE: Final = f'"{REPLICATION_DEVICE}"'
@@ -42,7 +43,9 @@ _PORTS: Final = f"{REPLICATION_PORTS[0]}-{REPLICATION_PORTS[-1]}"
 
 
 class ReplicationPath(msgspec.Struct, frozen=True):
-    """The desired state. The default is that of a swarm without synchronous volumes."""
+    """The desired device, routing rules and nftables table through which DRBD replicates on this host. The default
+    is empty, as in a swarm without synchronous volumes.
+    """
 
     device: MeshDevice = MeshDevice()
     rules: frozenset[MeshRule] = frozenset()
@@ -52,8 +55,12 @@ class ReplicationPath(msgspec.Struct, frozen=True):
 def desired_path(
     nodes: Mapping[str, NodeEntry], node_id: str, transport: Transport, underlay: Underlay
 ) -> ReplicationPath:
-    """Returns the path of the host ``node_id``. It leads to all hosts, and only new connections are limited to a
-    volume's two: a connection that broke with each change of the volume's record would freeze its writes."""
+    """Returns the device, routing rules and nftables table that the host ``node_id`` needs for DRBD replication.
+    The result is empty while the host has no mesh index.
+
+    The device leads to all hosts. Only new connections are limited to the two hosts of a volume, as a connection
+    that broke with each change of the volume's record would freeze the volume's writes.
+    """
     indexes = {node.node_id: node.mesh_index for node in nodes.values() if 1 <= node.mesh_index <= MAX_MESH_INDEX}
     if node_id not in indexes:
         return ReplicationPath()
@@ -80,8 +87,12 @@ def desired_path(
 
 
 def _table(addr: str, callers: list[str]) -> NftTable:
-    """Packets are not tracked, so no published port with the same number takes them, and a full or flushed table
-    of connections does not stop writes."""
+    """Returns the nftables table that lets only DRBD's connections and pings reach the replication address
+    ``addr``. ``callers`` are the pairs of peer address and port that may open a connection.
+
+    The packets bypass connection tracking, so that no published port with the same number takes them, and a full
+    or flushed conntrack table does not stop writes.
+    """
     # The host's firewall accepts all that arrives on the device, so it must lead to no other address.
     arrive = (f"ip daddr {addr} goto from_peers", f"iifname {_DEVICE} drop")
     from_peers = (
@@ -117,7 +128,10 @@ def plan_path(
     routes: tuple[MeshRoute, ...],
     transport: Transport,
 ) -> list[MeshOp]:
-    """Returns the operations from what the kernel has to ``want``. An address exists only while its rules do."""
+    """Returns the operations that bring the replication device, its routing rules and its route from the kernel's
+    state to ``want``. Rules are added first and removed last, so that the device's address never exists without
+    them.
+    """
     first, last = plan_device(REPLICATION_DEVICE, want.device, device, transport)
     ops: list[MeshOp] = [PutRule(rule) for rule in sorted(want.rules - set(rules), key=lambda r: r.priority)]
     ops += first

@@ -17,9 +17,14 @@ from pyswarm.overlay.types.mesh import RoutingOp
 
 
 class _Kernel(MeshNetlink):
-    """The mesh's access to the kernel, for this device and its routing."""
+    """Extends the routing mesh's netlink client to reconcile the replication device, with its routing rules and
+    its route.
+    """
 
     def bring(self, want: ReplicationPath, transport: Transport) -> None:
+        """Reads the replication device and its routing from the kernel, and applies the operations that lead to
+        ``want``.
+        """
         device = self.read_device(vxlan_links(self._route).get(REPLICATION_DEVICE))
         rules = our_rules(self._route, ROUTE_PROTOCOL)
         routes = our_routes(self._route, self.indexes(), ROUTE_PROTOCOL)
@@ -34,13 +39,17 @@ class _Kernel(MeshNetlink):
 
 
 class PathReconciler:
-    """Compares and repairs. Not thread-safe: one thread at a time. Raises OverlayError."""
+    """Creates, repairs and removes the device, routing rules and nftables table through which DRBD replicates.
+    Blocking, and for one thread at a time. Raises OverlayError.
+    """
 
     def __init__(self) -> None:
         self._table = TableReconciler(REPLICATION_TABLE)
 
     def run(self, nodes: Mapping[str, NodeEntry], node_id: str, transport: Transport, underlay_addr: str) -> None:
-        """Brings the path to its desired state. The table is there before the address that it guards."""
+        """Brings the replication device, its routing and its nftables table to the desired state. The table is
+        loaded first, as it protects the device's address.
+        """
         with netlink(_Kernel) as kernel:
             want = desired_path(nodes, node_id, transport, kernel.underlay(underlay_addr))
             self._table.keep(want.table)
@@ -48,7 +57,9 @@ class PathReconciler:
         disable_ipv6(REPLICATION_DEVICE)  # the table guards only IPv4
 
     def remove(self) -> None:
-        """Removes the path, also what an earlier process made."""
+        """Removes the replication device, its routing and its nftables table, even if an earlier daemon made
+        them.
+        """
         with netlink(_Kernel) as kernel:
             kernel.bring(ReplicationPath(), Encrypted())
         self._table.keep(None)

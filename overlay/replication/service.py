@@ -1,4 +1,4 @@
-"""Keeps the path for replication while the swarm has a synchronous volume."""
+"""Maintains the network path on which DRBD replicates, for as long as the swarm has a synchronous volume."""
 
 from collections.abc import Callable
 
@@ -16,13 +16,18 @@ from pyswarm.overlay.transport.base import Transport
 
 log = get_logger("overlay")
 
-#: Writes wait while the path is broken.
+#: The interval between comparisons with the kernel. It is short, as writes to volumes wait while the path is
+#: broken.
 RESYNC_S = 2.0
 
 
 class ReplicationService:
-    """``transport`` returns the tunnel's, with its present relays; None if this host has no tunnel. ``on_change``
-    is called when the path has been made or removed."""
+    """Runs the loop that maintains the network path for DRBD replication while the swarm has a synchronous volume,
+    and removes it afterwards.
+
+    ``transport`` returns the WireGuard transport with its present relays, or None if this host has no tunnel.
+    ``on_change`` is called when the path has been created or removed.
+    """
 
     def __init__(
         self,
@@ -50,33 +55,35 @@ class ReplicationService:
         self._left = False
 
     def start(self) -> None:
-        """Starts the passes."""
+        """Starts the loop that reconciles the replication path, with its thread and its timer."""
         self._thread.start()
         self._loop.start()
         self._tasks.spawn(self._resync_regularly(), "resync")
 
     async def stop(self) -> None:
-        """Ends the passes. The path stays, so DRBD goes on replicating."""
+        """Stops the loop. The path stays in the kernel, so DRBD goes on replicating."""
         await self._tasks.stop()
         await self._loop.stop()
         self._thread.stop()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest desired state."""
+        """Stores the newest desired state, and schedules a reconciliation if its nodes have changed."""
         before, self._state = self._state, state
         if before is None or before.nodes != state.nodes:
             self.resync()
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address."""
+        """Sets this host's new data-path address for the next reconciliation."""
         self._underlay_addr = underlay_addr
 
     def resync(self) -> None:
-        """Has a pass begin soon."""
+        """Schedules a reconciliation of the replication path."""
         self._loop.wake()
 
     async def leave(self) -> None:
-        """Removes the path for good. Raises OverlayError."""
+        """Removes the replication path, and keeps it from being created again. Call it when this host leaves the
+        swarm. Raises OverlayError.
+        """
         async with self._loop.turn:
             self._left = True
             await self._thread.run(self._reconciler.remove)
@@ -99,7 +106,10 @@ class ReplicationService:
                 self._failure = ""
 
     async def _reconcile(self) -> None:
-        """Without a complete state, as in an etcd that is refilled, what exists stays."""
+        """Creates or repairs the replication path if the swarm has a synchronous volume and this host has a
+        tunnel, and otherwise removes it. Without a complete state, as while etcd is refilled, an existing path
+        stays.
+        """
         state, transport = self._state, self._transport()
         if self._left or state is None or self._node_id not in state.nodes:
             return
@@ -113,6 +123,7 @@ class ReplicationService:
             self._note(exists=False)
 
     def _note(self, *, exists: bool) -> None:
+        """Records whether the path exists, and calls ``on_change`` if that has changed."""
         existed, self._exists = bool(self._exists), exists
         if exists != existed:
             self._on_change()

@@ -1,4 +1,6 @@
-"""The interface through which networks, the routing mesh, the guard and the checks reach other hosts. Pure."""
+"""Defines `Transport`, the interface that decides how containers' packets travel between hosts. The networks, the
+routing mesh, its firewall table (the guard) and the checks use it. Pure.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
@@ -23,9 +25,11 @@ from pyswarm.overlay.types.nftables import NftChain
 
 
 class DevicePlan(NamedTuple):
-    """The operations on a tunnel device. Its user's own, such as for a bridge or an address, go between the two.
+    """The operations that bring a tunnel device to its desired state, in two phases. The caller puts its own
+    operations, such as joining a bridge or adding an address, between ``create`` and ``finish``.
 
-    ``create`` is empty if the device stays. Otherwise its entries, addresses and routes are lost.
+    ``create`` is empty if the device stays. Otherwise the device is made afresh, and loses its entries, addresses
+    and routes.
     """
 
     create: list[DeleteLink | CreateVxlan]
@@ -33,8 +37,10 @@ class DevicePlan(NamedTuple):
 
 
 class GuardRules(NamedTuple):
-    """A transport's part of the guard's table: the first rules for packets that are addressed to this host
-    (``input``) and that pass through it (``forward``), and the chains to which they jump."""
+    """The nftables rules that a transport adds to the guard, the overlay's firewall table. ``input`` are the first
+    rules for packets to this host, ``forward`` those for packets that pass through it, and ``chains`` are the
+    chains to which they jump.
+    """
 
     input: tuple[str, ...]
     forward: tuple[str, ...]
@@ -42,7 +48,9 @@ class GuardRules(NamedTuple):
 
 
 class Transport(Protocol):
-    """Carries the packets of containers between hosts. It only plans, so all threads share one."""
+    """The interface of a way to carry containers' packets between hosts, such as VXLAN or WireGuard. Its methods
+    only return plans and change nothing, so all threads share one instance.
+    """
 
     @property
     def port(self) -> int:
@@ -50,19 +58,25 @@ class Transport(Protocol):
         ...
 
     def overhead_bytes(self, addr: str) -> int:
-        """Returns how much larger a container's packet is when it leaves from the data-path address ``addr``."""
+        """Returns how many bytes the transport adds to a container's packet that leaves from the data-path address
+        ``addr``.
+        """
         ...
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns the largest packet of a container that fits into one between hosts."""
+        """Returns the largest MTU that containers can have, given this host's data-path interface."""
         ...
 
     def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
-        """Returns the other hosts that the node ``node_id`` can send to from ``addr``: node id -> destination."""
+        """Returns the tunnel destination address of each other host, by node ID, that the node ``node_id`` can
+        send to from its data-path address ``addr``.
+        """
         ...
 
     def describe(self, node_id: str) -> str:
-        """Returns how packets get to that host: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``."""
+        """Returns the name of the way in which packets reach a node: ``vxlan``, ``routed``, ``udp``, ``wireguard``
+        or ``relayed``.
+        """
         ...
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
@@ -78,14 +92,19 @@ class Transport(Protocol):
         ...
 
     def plan_changes(self, want: DesiredNetwork, before: Entries, after: Entries) -> list[NetworkOp]:
-        """Returns the same as `plan_network` when ``before`` is in place and only containers have changed."""
+        """Returns the operations that change a network's FDB and neighbour entries from ``before`` to ``after``.
+        It assumes that ``before`` is applied and that the devices need no change.
+        """
         ...
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
-        """Returns the rules that keep everybody but the hosts in the guard's set ``members`` out of the networks.
-        ``local_vnis`` are those with a device on this host."""
+        """Returns the firewall rules that accept tunnel packets only from the cluster's hosts, which are in the
+        nftables set ``members``. ``local_vnis`` are the VNIs that have a device on this host.
+        """
         ...
 
     def probe(self, network: LocalNetwork, asker_mac: str, mac: str, addr: str) -> ArpRequest:
-        """Returns a request that takes the path from a local container to the one with ``mac`` and ``addr``."""
+        """Returns an ARP request that tests the path from the local container with ``asker_mac`` to the remote
+        container with ``mac`` and ``addr``.
+        """
         ...

@@ -10,11 +10,11 @@ from pyswarm.overlay.types.network import LocalNetwork
 
 
 class Transports(msgspec.Struct, frozen=True):
-    """The transports of this host. When probes find another path to a host, the whole is replaced, so a pass that
-    reads it once works with one consistent view.
+    """The transports that this host has for containers' packets, from which `of` chooses one for each network.
 
-    ``clear`` carries the routing mesh and the networks that ask for nothing else. ``encrypted`` is None on a host
-    that cannot encrypt.
+    ``clear`` is unencrypted, and carries the routing mesh and the networks that ask for nothing else.
+    ``encrypted`` is None on a host that cannot encrypt. When probes find another path to a host, the whole object
+    is replaced, so a pass that reads it once has a consistent view.
     """
 
     clear: Transport
@@ -23,7 +23,9 @@ class Transports(msgspec.Struct, frozen=True):
     direct: frozenset[str] = frozenset()
 
     def of(self, network: LocalNetwork) -> Transport:
-        """Returns the transport of a network. Raises OverlayError rather than send an encrypted one in clear."""
+        """Returns the transport of a network. Raises OverlayError for an encrypted network on a host without a
+        tunnel, so that nothing is sent unencrypted.
+        """
         if network.transport is NetworkTransport.ROUTED:
             return Routed(self.clear.port, fallback=self.clear, direct=self.direct)
         if network.transport is not NetworkTransport.ENCRYPTED:

@@ -15,14 +15,19 @@ from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, relayed_addr, tunnel_
 
 
 class Encrypted(Vxlan, frozen=True):
-    """Implements `Transport`. ``port`` is VXLAN's inside the tunnel, and ``max_mtu`` the limit for clear
-    networks. ``relayed`` has the mesh index of the relay for each host that is not reached directly."""
+    """The `Transport` of encrypted networks: VXLAN inside the WireGuard tunnel.
+
+    ``port`` is VXLAN's UDP port inside the tunnel, and ``max_mtu`` the configured limit for unencrypted networks.
+    ``relayed`` has the mesh index of the relay for each host that is not reached directly.
+    """
 
     relayed: Mapping[str, int] = {}
 
     @property
     def wireguard_port(self) -> int:
-        """The UDP port on the wire. Not 51820, which a host's own WireGuard may have."""
+        """The UDP port of WireGuard between hosts, which is VXLAN's port plus one. It is not 51820, which a host's
+        own WireGuard may use.
+        """
         return self.port + 1
 
     def overhead_bytes(self, addr: str) -> int:
@@ -30,7 +35,7 @@ class Encrypted(Vxlan, frozen=True):
         return self._inner_overhead_bytes() + WIREGUARD_OVERHEAD_BYTES
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns what VXLAN leaves of the tunnel's MTU."""
+        """Returns the MTU for containers: that of the WireGuard device, minus the VXLAN overhead."""
         return self.tunnel_mtu(underlay) - self._inner_overhead_bytes()
 
     def tunnel_mtu(self, underlay: Underlay) -> int:
@@ -39,7 +44,9 @@ class Encrypted(Vxlan, frozen=True):
         return clear.mtu(underlay) + clear.overhead_bytes(underlay.addr) - WIREGUARD_OVERHEAD_BYTES
 
     def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
-        """Returns the tunnel address of each other host that has a key."""
+        """Returns, by node ID, the address inside the tunnel of each other host that has a WireGuard key and a
+        mesh index. For a relayed host, it is the address through its relay.
+        """
         return {
             node.node_id: self._destination(node)
             for node in nodes
@@ -47,15 +54,17 @@ class Encrypted(Vxlan, frozen=True):
         }
 
     def describe(self, node_id: str) -> str:
-        """Returns whether the host is reached through a relay."""
+        """Returns ``relayed`` if the node is reached through a relay, and otherwise ``wireguard``."""
         return "relayed" if node_id in self.relayed else "wireguard"
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
-        """Returns settings that bind the device to the tunnel, so it stays when the host's address changes."""
+        """Returns the settings of a VXLAN device whose socket is in the tunnel's network namespace. They have no
+        address of the host, so the device survives a change of that address.
+        """
         return VxlanParams(vni, "", self.port, 0, encrypted=True)
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
-        """Returns no rules: only peers can reach the devices' socket."""
+        """Returns no firewall rules, as only WireGuard peers can reach the socket of the VXLAN devices."""
         return GuardRules((), (), {})
 
     def _destination(self, node: NodeEntry) -> str:

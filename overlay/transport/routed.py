@@ -12,19 +12,25 @@ from pyswarm.overlay.types.network import Underlay, VxlanParams
 
 
 class Routed(Vxlan, frozen=True, kw_only=True):
-    """Implements `Transport`, which describes the methods. ``direct`` has the nodes that answer probes."""
+    """The `Transport` of routed networks. Packets go unencapsulated to the nodes in ``direct``, which answer
+    probes, and through ``fallback`` to all other nodes.
+    """
 
     fallback: Transport
     direct: frozenset[str] = frozenset()
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns the full MTU, as nothing is added to a routed packet."""
+        """Returns the fallback's MTU plus the fallback's overhead, as no header is added to a routed packet."""
         return self.fallback.mtu(underlay) + self.fallback.overhead_bytes(underlay.addr)
 
     def describe(self, node_id: str) -> str:
-        """Returns what the last probes have found."""
+        """Returns ``routed`` if the node answered the last probes, and otherwise the name of the fallback
+        transport.
+        """
         return "routed" if node_id in self.direct else self.fallback.describe(node_id)
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
-        """Returns the fallback's settings without a lower device, whose MTU would limit routed packets too."""
+        """Returns the fallback's settings for the VXLAN device, but without a lower device, whose MTU would limit
+        routed packets too.
+        """
         return msgspec.structs.replace(self.fallback.params(vni, underlay), link_index=0)

@@ -9,12 +9,16 @@ from pyswarm.overlay.types.tap import TapParams
 
 
 class Udp(Vxlan, frozen=True):
-    """Implements `Transport`, which describes the methods."""
+    """The `Transport` of a host whose kernel has no VXLAN. It uses the TAP devices of the UDP forwarder, a process
+    that does VXLAN in userspace.
+    """
 
     def describe(self, node_id: str) -> str:
-        """Returns the same for every host."""
+        """Returns ``udp``, whatever the node."""
         return "udp"
 
     def params(self, vni: int, underlay: Underlay) -> TapParams:
-        """Returns settings that bind the forwarder's socket to the data-path address."""
+        """Returns the settings of a TAP device of the forwarder, whose UDP socket is bound to the data-path
+        address.
+        """
         return TapParams(vni, underlay.addr, self.port, link_index=0)

@@ -1,14 +1,17 @@
 """The kernel's VXLAN as a transport. Pure.
 
-``pswv<vni>`` is the VXLAN port of a network's bridge. It is wholly ours, with every FDB entry on it. Each
-container of another host has three entries: the host of its MAC (FDB ``self``), the bridge port for that MAC (FDB
-``master``, as the port is never flooded), and the MAC of its address (neighbour, from which the bridge answers
-ARP, so that no broadcast crosses the wire).
+``pswv<vni>`` is the VXLAN port of a network's bridge. The overlay owns it, with every FDB entry on it. Each
+container of another host has three entries:
 
-VXLAN accepts every packet that arrives at its port, at any address of the host. So the guard accepts frames from
-the cluster's hosts only, and not from containers behind them. A container's packets leave with the address of its
-host, which is a member, so only that host can stop them. It cannot do so by the source, as the engine lets
-containers send with any source address.
+- FDB ``self``: the host that has the container's MAC.
+- FDB ``master``: the bridge port for that MAC, as the port is never flooded.
+- A neighbour: the MAC of the container's address. The bridge answers ARP from it, so that no broadcast crosses the
+  wire.
+
+VXLAN accepts every packet that arrives at its UDP port, at any address of the host. So the guard (the overlay's
+firewall table) accepts frames from the cluster's hosts only, and not from containers behind them. A container's
+packets leave with the address of its host, which is a member, so only that host can stop them. It cannot do so by
+their source address, as the engine lets containers send with any.
 """
 
 from collections.abc import Iterable, Iterator
@@ -49,10 +52,10 @@ _OVERHEAD_V4_BYTES, _OVERHEAD_V6_BYTES = 50, 70
 
 
 class Vxlan(msgspec.Struct, frozen=True):
-    """Implements `Transport`, which describes the methods.
+    """The default `Transport`: it carries containers' frames between hosts with the kernel's VXLAN devices.
 
-    ``max_mtu`` limits the packets of containers if the path between hosts has a lower MTU than this host's
-    interface; 0 if it has not.
+    ``max_mtu`` limits the MTU of containers, for a path between hosts that has a lower MTU than this host's
+    interface. 0 means no limit.
     """
 
     port: int = 4789
@@ -63,12 +66,16 @@ class Vxlan(msgspec.Struct, frozen=True):
         return _OVERHEAD_V6_BYTES if ":" in addr else _OVERHEAD_V4_BYTES
 
     def mtu(self, underlay: Underlay) -> int:
-        """Returns what the headers leave of the interface's MTU."""
+        """Returns the MTU for containers: that of the data-path interface minus the VXLAN overhead, but at most
+        ``max_mtu``.
+        """
         room_bytes = underlay.mtu - self.overhead_bytes(underlay.addr)
         return min(room_bytes, self.max_mtu or room_bytes)
 
     def peers(self, nodes: Iterable[NodeEntry], node_id: str, addr: str) -> dict[str, str]:
-        """Returns the data-path address of each other host that has one of the same IP version."""
+        """Returns the data-path address of each other host by node ID. Hosts whose address is invalid, or of
+        another IP version than ``addr``, are left out.
+        """
         return {
             node.node_id: host
             for node in nodes
@@ -76,15 +83,18 @@ class Vxlan(msgspec.Struct, frozen=True):
         }
 
     def describe(self, node_id: str) -> str:
-        """Returns the same for every host."""
+        """Returns ``vxlan``, whatever the node."""
         return "vxlan"
 
     def params(self, vni: int, underlay: Underlay) -> VxlanParams:
-        """Returns settings that bind the device to the data path."""
+        """Returns the settings of a VXLAN device that sends from this host's data-path address and interface."""
         return VxlanParams(vni, underlay.addr, self.port, underlay.index)
 
     def plan_device(self, want: TunnelDevice, have: VxlanLink | None) -> DevicePlan:
-        """Replaces a device whose fixed settings differ, and corrects any other."""
+        """Returns the operations that bring a VXLAN device to its desired state. A missing device is created, and
+        a device with other fixed settings or another MAC is recreated. Otherwise only its MTU, alias and up state
+        are corrected.
+        """
         if have is None or have.params != want.params or want.mac not in ("", have.mac):
             removal = [] if have is None else [DeleteLink(want.name)]
             creation = CreateVxlan(want.name, want.params, want.mtu, want.alias, want.mac)
@@ -98,7 +108,9 @@ class Vxlan(msgspec.Struct, frozen=True):
         return DevicePlan([], [] if change == SetLink(want.name) else [change])
 
     def plan_network(self, want: DesiredNetwork, have: KernelNetwork, bridge_index: int) -> list[NetworkOp]:
-        """Returns the operations on the bridge's VXLAN port, then those on the entries."""
+        """Returns the operations that set up a network's VXLAN device as a port of its bridge, followed by those
+        on the FDB and neighbour entries.
+        """
         port = have.vxlan
         create, finish = self.plan_device(TunnelDevice(want.device, want.vxlan, want.mtu, want.alias), port)
         ops: list[NetworkOp] = [*create]
@@ -117,13 +129,17 @@ class Vxlan(msgspec.Struct, frozen=True):
         return [*ops, *_plan_entries(want, want.entries, have)]
 
     def plan_changes(self, want: DesiredNetwork, before: Entries, after: Entries) -> list[NetworkOp]:
-        """Returns the operations on the entries that differ."""
+        """Returns the operations that change a network's FDB and neighbour entries from ``before`` to
+        ``after``.
+        """
         ports = dict.fromkeys(before.fdb, True)
         have = KernelNetwork(fdb_self=before.fdb, fdb_master=ports, neighbours=before.neighbours)
         return list(_plan_entries(want, after, have))
 
     def guard_rules(self, underlay: Underlay, local_vnis: Iterable[int], all_vnis: Iterable[int]) -> GuardRules:
-        """Returns rules that accept frames only from members, at this host's data-path address."""
+        """Returns the nftables rules that drop the cluster's VXLAN packets unless a host of the cluster has sent
+        them. Packets for this host must also arrive at its data-path address.
+        """
         frames = f"udp dport {self.port}"
         not_of_members, of_containers = "ip saddr != @members", 'meta iifkind "bridge"'
         return GuardRules(
@@ -155,13 +171,16 @@ class Vxlan(msgspec.Struct, frozen=True):
         )
 
     def probe(self, network: LocalNetwork, asker_mac: str, mac: str, addr: str) -> ArpRequest:
-        """Returns a request into the network's bridge, whose answer arrives at its VXLAN port."""
+        """Returns an ARP request for a remote container. It is sent into the network's bridge, and its answer
+        arrives at the bridge's VXLAN port.
+        """
         return ArpRequest(bridge_name(network.vni), vxlan_name(network.vni), asker_mac, mac, addr)
 
 
 def _carried_over(want: DesiredNetwork, have: KernelNetwork, *, fresh: bool) -> Iterator[NetworkOp]:
-    """Keeps the entries that are there while the desired ones are unknown, also on a device or bridge that is
-    recreated."""
+    """Yields the operations that put a network's present FDB entries back after its VXLAN device (``fresh``) or
+    its bridge was recreated. It is used while the desired entries are unknown.
+    """
     for mac, dst in have.fdb_self.items():
         if fresh and not dst.startswith("?"):
             yield PutFdbSelf(want.device, mac, dst)
@@ -172,8 +191,11 @@ def _carried_over(want: DesiredNetwork, have: KernelNetwork, *, fresh: bool) -> 
 
 
 def _plan_entries(want: DesiredNetwork, entries: Entries, have: KernelNetwork) -> Iterator[NetworkOp]:
-    """Removes first, and the neighbour before the FDB entry, so that no address is answered that cannot be
-    reached. Then adds, the FDB entry before the neighbour, for the same reason."""
+    """Yields the operations that change the kernel's FDB and neighbour entries (``have``) to ``entries``.
+
+    Removals come first. A neighbour is removed before its FDB entry and added after it, so that ARP never resolves
+    an address that cannot be reached.
+    """
     bridge, device = want.bridge, want.device
     for addr in have.neighbours.keys() - entries.neighbours.keys():
         yield DelNeighbour(bridge, addr)
@@ -192,6 +214,9 @@ def _plan_entries(want: DesiredNetwork, entries: Entries, have: KernelNetwork) -
 
 
 def _refusal(vnis: Iterable[int]) -> NftChain:
-    """Refuses frames by VNI, as other software may use the same port for its own VXLANs, with a number that a
-    network of the cluster has on other hosts."""
+    """Returns an nftables chain that drops the VXLAN packets with these VNIs.
+
+    Other packets pass, as other software may use the same UDP port for its own VXLANs, even with a VNI that a
+    cluster network has on other hosts.
+    """
     return NftChain((f"@th,96,24 {{ {', '.join(map(str, vnis))} }} drop",))

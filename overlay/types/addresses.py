@@ -13,7 +13,7 @@ _USUAL_MAC = re.compile("(?!00)[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 
 @functools.lru_cache(maxsize=_CACHED)
 def normal_mac(mac: str) -> str | None:
-    """Returns a unicast MAC in lower case with colons, or None if it is not one."""
+    """Returns a MAC in lower case with colons. Returns None if it is malformed, multicast or all zeros."""
     if _USUAL_MAC.fullmatch(mac):
         return mac
     digits = mac.lower().replace("-", ":").split(":")
@@ -24,7 +24,7 @@ def normal_mac(mac: str) -> str | None:
 
 @functools.lru_cache(maxsize=_CACHED)
 def is_ipv4(addr: str) -> bool:
-    """Whether this is an IPv4 address in its usual form."""
+    """Returns whether the text is an IPv4 address in canonical dotted form."""
     try:
         return inet_ntoa(inet_aton(addr)) == addr
     except (OSError, ValueError):
@@ -32,7 +32,7 @@ def is_ipv4(addr: str) -> bool:
 
 
 def normal_addr(addr: str) -> str | None:
-    """Returns an IP address in its usual form, or None if it is not one."""
+    """Returns an IPv4 or IPv6 address in canonical form, or None if the text is no address."""
     if is_ipv4(addr):
         return addr
     try:
@@ -43,7 +43,9 @@ def normal_addr(addr: str) -> str | None:
 
 @functools.lru_cache(maxsize=_CACHED)
 def normal_host(addr: str, like: str) -> str | None:
-    """Returns a host's underlay address, or None if no tunnel from ``like`` can reach it."""
+    """Returns another host's data-path address in canonical form, or None if no tunnel from the local address
+    ``like`` can reach it: it is malformed, multicast, unspecified or of another IP version.
+    """
     normal = normal_addr(addr)
     if normal is None or (":" in normal) != (":" in like):
         return None

@@ -4,7 +4,7 @@ import msgspec
 
 
 class Echo(msgspec.Struct, frozen=True):
-    """How one address answered: after ``rtt_s`` seconds, or not at all and why."""
+    """The result of pinging one address: the round-trip time, or in ``error`` the reason why no answer came."""
 
     rtt_s: float = 0.0
     error: str = ""

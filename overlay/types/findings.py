@@ -40,12 +40,14 @@ from pyswarm.overlay.types.network import (
 )
 
 MISSING, WRONG, SURPLUS, FAILED = "missing", "wrong", "surplus", "failed"
-#: Findings for each table: one that was flushed differs in thousands of lines.
+#: The most findings that are reported for one table. A table that was flushed may differ in thousands of lines.
 MAX_LINES = 20
 
 
 def network_findings(ops: Iterable[NetworkOp], have: KernelNetwork, network: str) -> list[Finding]:
-    """Describes what ``ops`` repaired on a network, given what the kernel had before."""
+    """Returns findings that describe what the operations ``ops`` repaired on a network. ``have`` is the kernel's
+    state before them.
+    """
     ops = list(ops)
     found = [_link_finding(op, have.vxlan is not None, any(isinstance(o, CreateVxlan) for o in ops)) for op in ops]
     found += [_entry_finding(op, have.fdb_self, have.fdb_master, have.neighbours) for op in ops]
@@ -53,7 +55,9 @@ def network_findings(ops: Iterable[NetworkOp], have: KernelNetwork, network: str
 
 
 def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
-    """Describes what ``ops`` repaired on the tunnel that all networks share."""
+    """Returns findings that describe what the operations ``ops`` repaired in the routing mesh's devices, routing
+    and settings. ``have`` is the kernel's state before them.
+    """
     ops = list(ops)
     created = {op.device for op in ops if isinstance(op, CreateVxlan)}
     found = []
@@ -90,6 +94,9 @@ def _distinct(found: Iterable[tuple[str, str, str] | None]) -> Iterator[tuple[st
 
 
 def _link_finding(op: object, there: bool, recreated: bool) -> tuple[str, str, str] | None:
+    """Returns (kind, problem, text) for the fault of a device that an operation repairs, or None if the operation
+    shows no such fault.
+    """
     match op:
         case CreateVxlan(device=device):
             return "device", WRONG if there else MISSING, device
@@ -110,6 +117,9 @@ def _link_finding(op: object, there: bool, recreated: bool) -> tuple[str, str, s
 def _entry_finding(
     op: object, fdb: Mapping[str, str], ports: Mapping[str, bool], neighbours: Mapping[str, str]
 ) -> tuple[str, str, str] | None:
+    """Returns (kind, problem, text) for the FDB or neighbour entry that an operation repairs, or None for other
+    operations.
+    """
     match op:
         case PutFdbSelf(device=device, mac=mac, dst=dst):
             return "fdb", WRONG if mac in fdb else MISSING, f"{mac} behind {dst} on {device}"
@@ -138,8 +148,11 @@ def _route_text(route: MeshRoute) -> str:
 
 
 def listing_findings(table: str, wanted: str, seen: str | None) -> list[Finding]:
-    """Describes the lines in which a table of nftables differs from what was loaded. ``seen`` is None if there is
-    no table."""
+    """Returns a finding for each line in which the listing of an nftables table (``seen``) differs from the
+    listing that was loaded (``wanted``), up to ``MAX_LINES``. ``seen`` is None if the table is missing.
+
+    Call it only for listings that differ: if they have the same lines, it reports their order as wrong.
+    """
     if seen is None:
         return [Finding("table", MISSING, table)]
     want, have = _lines(wanted), _lines(seen)
@@ -150,6 +163,7 @@ def listing_findings(table: str, wanted: str, seen: str | None) -> list[Finding]
 
 
 def _beyond(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    """Yields the lines of ``ours`` that ``others`` lacks, counting duplicates."""
     left = Counter(others)
     for each in ours:
         if left[each]:
@@ -159,7 +173,7 @@ def _beyond(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Itera
 
 
 def _lines(listing: str) -> list[tuple[str, str]]:
-    """Returns each line with the chain or set that it stands in."""
+    """Returns the content lines of an nftables listing, each with the chain or set that contains it."""
     chain, found = "", []
     for raw in listing.splitlines():
         line = raw.strip()
@@ -173,8 +187,9 @@ def _lines(listing: str) -> list[tuple[str, str]]:
 def vip_findings(
     wanted: Mapping[str, tuple[str, ...]], seen: Mapping[str, tuple[str, ...]] | None, task: str
 ) -> list[Finding]:
-    """Describes the virtual IPs in which a container's table differs from what was loaded. ``seen`` is None if
-    there is no table of ours."""
+    """Returns a finding for each virtual IP that is missing, surplus or wrong in a container's nftables table, up
+    to ``MAX_LINES``. ``seen`` is None if the table is missing.
+    """
     if seen is None:
         return [Finding("vip", MISSING, f"the table of {task}")]
     found = [Finding("vip", MISSING, f"{vip} for {task}") for vip in wanted if vip not in seen]

@@ -13,8 +13,8 @@ class Flow(msgspec.Struct, frozen=True):
     """One IPv4 conntrack entry, such as a TCP connection.
 
     ``protocol`` is the IP protocol's number. ``sent_to`` is the destination of the first packet, and ``routed_to``
-    its destination after NAT. The ports are 0 for protocols that have none. ``closed``: a TCP connection that has
-    ended.
+    its destination after NAT. The ports are 0 for protocols that have none. ``closed`` is true for a TCP
+    connection that has ended.
     """
 
     protocol: int
@@ -27,7 +27,7 @@ class Flow(msgspec.Struct, frozen=True):
 
 
 class FlowSearch(msgspec.Struct, frozen=True):
-    """Selects the flows to delete: those for which ``stale`` is true.
+    """Selects the conntrack entries to delete: the flows for which ``stale`` returns true.
 
     The other fields narrow the search in the kernel: to flows with ``mark`` in the bits of ``mask``, and to one
     ``protocol`` and one ``routed_to`` address if these are given.

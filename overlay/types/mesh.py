@@ -1,4 +1,6 @@
-"""The mesh on one host as data: the desired state, the kernel's state, and the operations between them. Pure."""
+"""The routing mesh on one host as data: the desired state, the kernel's state, and the operations between them.
+Pure.
+"""
 
 import msgspec
 
@@ -21,8 +23,11 @@ MESH_DEVICE = "pswin"
 
 
 class MeshRule(msgspec.Struct, frozen=True):
-    """A routing rule. ``action``: ``lookup`` in table ``target``, ``goto`` priority ``target``, ``blackhole``,
-    ``unreachable`` or ``nop``. ``src`` and ``dst`` are subnets."""
+    """A policy routing rule, as ``ip rule`` shows it.
+
+    ``action`` is ``lookup`` (in the table ``target``), ``goto`` (to the priority ``target``), ``blackhole``,
+    ``unreachable`` or ``nop``. ``src`` and ``dst`` are subnets.
+    """
 
     priority: int
     action: str
@@ -36,8 +41,11 @@ class MeshRule(msgspec.Struct, frozen=True):
 
 
 class MeshRoute(msgspec.Struct, frozen=True):
-    """A route through ``device`` to ``dst`` (an address; ``0.0.0.0`` is everything): through the host with
-    the mesh address ``via``, or directly if that is empty. Without a device it is a blackhole."""
+    """A kernel route to the address ``dst`` through ``device``; ``0.0.0.0`` stands for the default route.
+
+    ``via`` is the next host's address in the routing mesh, or empty for a direct route. A route without a device
+    is a blackhole.
+    """
 
     table: int
     dst: str
@@ -47,14 +55,16 @@ class MeshRoute(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> tuple[int, str]:
-        """Identifies the route: a table holds one to each destination."""
+        """The table and destination, which identify the route: a table holds one route to each destination."""
         return self.table, self.dst
 
 
 class MeshBackend(msgspec.Struct, frozen=True):
-    """A task that may still run, with its address on the network and the port that it listens on. ``egress_addr``
-    is the address of a local task on the egress bridge. A task that is not ``ready`` gets no new connections, but
-    keeps those it has."""
+    """A task behind a published port, with its address on the network and the port that it listens on.
+
+    ``egress_addr`` is set for a task of this host, and is its address on the egress bridge. A task that is not
+    ``ready`` may still run: it gets no new connections, but keeps its open connections.
+    """
 
     addr: str
     port: int
@@ -80,21 +90,25 @@ class Publication(msgspec.Struct, frozen=True):
 
 
 class MeshLink(msgspec.Struct, frozen=True):
-    """The mesh's device: ``addr`` is this host's address on it."""
+    """The desired tunnel device of the routing mesh, with this host's address ``addr`` on it."""
 
     device: TunnelDevice
     addr: str
 
 
 class BlockPolicy(msgspec.Struct, frozen=True, order=True):
-    """The host forwards no packet from (``outbound``) or to ``subnet`` unless the mesh's table has marked it."""
+    """An XFRM policy that blocks the forwarding of packets from (``outbound``) or to ``subnet``, unless the
+    routing mesh's nftables table has marked them.
+    """
 
     subnet: str
     outbound: bool
 
 
 class MeshDevice(msgspec.Struct, frozen=True):
-    """A device of the mesh, if the host needs it, with its entries for the other hosts."""
+    """The desired state of one tunnel device of the routing mesh, with its FDB and neighbour entries for the other
+    hosts. ``link`` is None if this host does not need the device.
+    """
 
     link: MeshLink | None = None
     fdb: dict[str, str] = {}  # MAC -> underlay address of its host
@@ -102,8 +116,12 @@ class MeshDevice(msgspec.Struct, frozen=True):
 
 
 class Mesh(MeshDevice, frozen=True):
-    """This host's part of the mesh: the clear device, and the rest. While nothing is published it consists of the
-    ``guard``, which protects all networks, and of the routes to the other hosts."""
+    """The desired state of the routing mesh on this host: devices, routing, nftables tables and published ports.
+    The inherited fields describe the unencrypted device.
+
+    While nothing is published, the mesh consists of the routes to the other hosts and of ``guard``, the firewall
+    table that protects all networks.
+    """
 
     encrypted: MeshDevice = MeshDevice()
     rules: frozenset[MeshRule] = frozenset()
@@ -116,7 +134,9 @@ class Mesh(MeshDevice, frozen=True):
 
 
 class MeshDeviceState(msgspec.Struct, frozen=True):
-    """What the kernel has of a device of the mesh."""
+    """The kernel's present state of one tunnel device of the routing mesh: the device, its addresses, and its FDB
+    and neighbour entries.
+    """
 
     link: VxlanLink | None = None
     addrs: frozenset[str] = frozenset()
@@ -125,8 +145,12 @@ class MeshDeviceState(msgspec.Struct, frozen=True):
 
 
 class KernelMesh(MeshDeviceState, frozen=True):
-    """What the kernel has of the mesh: the clear device, and the rest. ``settings`` are the relevant ones of the
-    mesh's devices, of the egress bridges, and of all devices: (device, name) -> value."""
+    """The kernel's present state of the routing mesh: devices, routing, XFRM policies and sysctl settings. The
+    inherited fields describe the unencrypted device.
+
+    ``settings`` maps (device, name) to a value, for the relevant settings of the mesh's devices, of the egress
+    bridges, and of ``all``.
+    """
 
     encrypted: MeshDeviceState = MeshDeviceState()
     rules: tuple[MeshRule, ...] = ()
@@ -136,57 +160,57 @@ class KernelMesh(MeshDeviceState, frozen=True):
 
 
 class PutPolicy(KernelOp, frozen=True, tag=True):
-    """Adds a forwarding policy."""
+    """The operation that adds an XFRM policy which blocks forwarding for a subnet."""
 
     policy: BlockPolicy
 
 
 class DelPolicy(KernelOp, frozen=True, tag=True):
-    """Removes a forwarding policy."""
+    """The operation that removes an XFRM policy which blocks forwarding for a subnet."""
 
     policy: BlockPolicy
 
 
 class PutAddr(KernelOp, frozen=True, tag=True):
-    """Adds an address to a device."""
+    """The operation that adds an IP address to a device."""
 
     device: str
     addr: str
 
 
 class DelAddr(KernelOp, frozen=True, tag=True):
-    """Removes an address from a device."""
+    """The operation that removes an IP address from a device."""
 
     device: str
     addr: str
 
 
 class PutRule(KernelOp, frozen=True, tag=True):
-    """Adds a routing rule."""
+    """The operation that adds a policy routing rule."""
 
     rule: MeshRule
 
 
 class DelRule(KernelOp, frozen=True, tag=True):
-    """Removes a routing rule."""
+    """The operation that removes a policy routing rule."""
 
     rule: MeshRule
 
 
 class PutRoute(KernelOp, frozen=True, tag=True):
-    """Adds a route, or replaces the one to the same destination."""
+    """The operation that adds a route, or replaces the route to the same destination in its table."""
 
     route: MeshRoute
 
 
 class DelRoute(KernelOp, frozen=True, tag=True):
-    """Removes a route."""
+    """The operation that removes a route."""
 
     route: MeshRoute
 
 
 class SetSetting(KernelOp, frozen=True, tag=True):
-    """Changes a setting of a device (``net.ipv4.conf``)."""
+    """The operation that sets the sysctl ``net.ipv4.conf.<device>.<name>``."""
 
     device: str
     name: str

@@ -40,22 +40,22 @@ class LocalNetwork(msgspec.Struct, frozen=True):
 
 
 def bridge_name(vni: int) -> str:
-    """The bridge that the engine makes for the network with this VNI."""
+    """Returns the name of the bridge that the engine makes for the network with this VNI."""
     return f"pswb{vni}"
 
 
 def vxlan_name(vni: int) -> str:
-    """The VXLAN device of the network with this VNI."""
+    """Returns the name of the VXLAN device of the network with this VNI."""
     return f"pswv{vni}"
 
 
 def is_overlay_bridge(name: str) -> bool:
-    """Whether a bridge of this name belongs to a cluster network."""
+    """Returns whether the name is that of a cluster network's bridge: ``pswb<vni>``."""
     return _BRIDGE_NAME.fullmatch(name) is not None
 
 
 def is_vxlan_device(name: str) -> bool:
-    """Whether a VXLAN device of this name is one of ours."""
+    """Returns whether the name is that of a cluster network's VXLAN device: ``pswv<vni>``."""
     return _VXLAN_NAME.fullmatch(name) is not None
 
 
@@ -72,16 +72,18 @@ class Underlay(msgspec.Struct, frozen=True):
 
 
 class VxlanParams(msgspec.Struct, frozen=True):
-    """What is fixed when a VXLAN device is made; a device that differs has to be replaced."""
+    """The settings of a VXLAN device that are fixed at its creation. A device with other settings has to be
+    recreated.
+    """
 
     vni: int
     local: str
     port: int
     link_index: int
     learning: bool = False
-    #: Whether packets between hosts carry a checksum over IPv4. What is inside has its own. A network card that
-    #: can segment large packets inside a tunnel, but cannot checksum the outer ones as well, would leave the
-    #: segmenting to the processor.
+    #: Whether packets between hosts carry a UDP checksum over IPv4. The packets inside have their own checksums. A
+    #: network card that can segment large packets inside a tunnel, but cannot checksum the outer packets as well,
+    #: would leave the segmenting to the processor.
     udp_csum: bool = False
     #: Whether the device's socket is in the network namespace of the WireGuard tunnel.
     encrypted: bool = False
@@ -98,7 +100,9 @@ class TunnelDevice(msgspec.Struct, frozen=True):
 
 
 class PortFlags(msgspec.Struct, frozen=True):
-    """The settings of the VXLAN device as a bridge port: nothing is learned from or flooded onto the wire."""
+    """The settings of the VXLAN device as a bridge port. With the defaults, the bridge learns no MAC from the
+    port, floods nothing to it, and answers ARP itself.
+    """
 
     learning: bool = False
     flood: bool = False
@@ -108,15 +112,16 @@ class PortFlags(msgspec.Struct, frozen=True):
 
 
 class Entries(msgspec.Struct, frozen=True):
-    """The addresses of a network's containers on other hosts."""
+    """The FDB and neighbour entries by which this host reaches a network's containers on other hosts."""
 
     fdb: dict[str, str]  # MAC -> underlay address of its host
     neighbours: dict[str, str]  # address -> MAC
 
 
 class DesiredNetwork(msgspec.Struct, frozen=True):
-    """The desired state of one attached network. ``entries`` is None when nothing is known of them: they stay as
-    they are."""
+    """The desired kernel state of one attached network. ``entries`` is None while etcd does not list the network,
+    and the present FDB and neighbour entries are then kept.
+    """
 
     network: LocalNetwork
     vxlan: VxlanParams
@@ -132,12 +137,12 @@ class DesiredNetwork(msgspec.Struct, frozen=True):
 
     @property
     def device(self) -> str:
-        """The name of our VXLAN device."""
+        """The name of the network's VXLAN device."""
         return vxlan_name(self.network.vni)
 
     @property
     def alias(self) -> str:
-        """The mark by which the VXLAN device is recognized as ours."""
+        """The interface alias, ``pyswarm:<network id>``, that marks the network's VXLAN device as pyswarm's."""
         return ALIAS_PREFIX + self.network.network_id
 
 
@@ -149,7 +154,9 @@ NF_TABLES = ("iptables", "ip6tables")
 
 
 class BridgeLink(msgspec.Struct, frozen=True):
-    """A bridge as the kernel has it. ``nf_call`` are the tables its frames pass (`NF_TABLES`)."""
+    """The kernel's present state of a bridge. ``nf_call`` has the firewalls, such as ``iptables``, through which
+    the bridge's own flags send its frames.
+    """
 
     name: str
     index: int
@@ -159,7 +166,7 @@ class BridgeLink(msgspec.Struct, frozen=True):
 
 
 class VxlanLink(msgspec.Struct, frozen=True):
-    """A VXLAN device as the kernel has it. ``flags`` is None when it is no bridge port."""
+    """The kernel's present state of a VXLAN device. ``flags`` is None if the device is no bridge port."""
 
     name: str
     index: int
@@ -173,9 +180,9 @@ class VxlanLink(msgspec.Struct, frozen=True):
 
 
 class KernelNetwork(msgspec.Struct, frozen=True):
-    """What the kernel has of one network.
+    """The kernel's present state of one network: its bridge, its VXLAN device, and its FDB and neighbour entries.
 
-    An FDB destination that is not exactly as we would make it begins with ``?``.
+    An FDB destination begins with ``?`` if its entry is not exactly as the overlay would make it.
     """
 
     bridge: BridgeLink | None = None
@@ -190,18 +197,21 @@ class KernelNetwork(msgspec.Struct, frozen=True):
 
 
 class KernelOp(msgspec.Struct, frozen=True):
-    """One change. Devices are named, as an index exists only once the device is made."""
+    """The base class of the planned changes to the kernel's network state. Devices are given by name, as an index
+    exists only once the device is created.
+    """
 
 
 class DeleteLink(KernelOp, frozen=True, tag=True):
-    """Removes a device with its entries."""
+    """The operation that removes a network device, and with it its FDB and neighbour entries."""
 
     device: str
 
 
 class CreateBridge(KernelOp, frozen=True, tag=True):
-    """Makes a bridge like the engine's, and sets it up. ``addr`` is this host's address on it, with the prefix
-    length."""
+    """The operation that creates a bridge like the engine's, and brings it up. ``addr`` is this host's address on
+    it, with the prefix length.
+    """
 
     device: str
     addr: str
@@ -210,7 +220,7 @@ class CreateBridge(KernelOp, frozen=True, tag=True):
 
 
 class CreateVxlan(KernelOp, frozen=True, tag=True):
-    """Makes a VXLAN device that is no bridge port and not up yet."""
+    """The operation that creates a VXLAN device. The new device is down, and on no bridge."""
 
     device: str
     params: VxlanParams
@@ -220,7 +230,9 @@ class CreateVxlan(KernelOp, frozen=True, tag=True):
 
 
 class SetLink(KernelOp, frozen=True, tag=True):
-    """Changes those properties of a device that are not None."""
+    """The operation that changes a device's MTU, alias, bridge (``master``) or up state. Fields that are None stay
+    unchanged.
+    """
 
     device: str
     mtu: int | None = None
@@ -230,20 +242,24 @@ class SetLink(KernelOp, frozen=True, tag=True):
 
 
 class SetPortFlags(KernelOp, frozen=True, tag=True):
-    """Sets a device's settings as a bridge port."""
+    """The operation that sets a bridge port's flags for learning, flooding and ARP suppression."""
 
     device: str
     flags: PortFlags
 
 
 class ClearBridgeNf(KernelOp, frozen=True, tag=True):
-    """Keeps an overlay bridge's frames out of iptables."""
+    """The operation that clears an overlay bridge's own netfilter flags, which would send its frames through
+    iptables.
+    """
 
     device: str
 
 
 class PutFdbSelf(KernelOp, frozen=True, tag=True):
-    """Sends frames for a MAC to the host ``dst``."""
+    """The operation that sets the FDB entry by which a VXLAN device sends frames for ``mac`` to the host
+    ``dst``.
+    """
 
     device: str
     mac: str
@@ -251,28 +267,32 @@ class PutFdbSelf(KernelOp, frozen=True, tag=True):
 
 
 class DelFdbSelf(KernelOp, frozen=True, tag=True):
-    """Removes the host that frames for a MAC are sent to."""
+    """The operation that removes a VXLAN device's own FDB entry for ``mac``, which names the remote host."""
 
     device: str
     mac: str
 
 
 class PutFdbMaster(KernelOp, frozen=True, tag=True):
-    """Has the bridge send frames for a MAC out of the VXLAN port."""
+    """The operation that sets the static FDB entry by which a bridge sends frames for ``mac`` to its VXLAN port
+    ``device``.
+    """
 
     device: str
     mac: str
 
 
 class DelFdbMaster(KernelOp, frozen=True, tag=True):
-    """Has the bridge no longer send frames for a MAC out of the VXLAN port."""
+    """The operation that removes the FDB entry by which a bridge sends frames for ``mac`` to its VXLAN port
+    ``device``.
+    """
 
     device: str
     mac: str
 
 
 class PutNeighbour(KernelOp, frozen=True, tag=True):
-    """Sets the MAC of an address."""
+    """The operation that sets a permanent neighbour (ARP) entry, which maps ``addr`` to ``mac`` on a device."""
 
     device: str
     addr: str
@@ -280,7 +300,7 @@ class PutNeighbour(KernelOp, frozen=True, tag=True):
 
 
 class DelNeighbour(KernelOp, frozen=True, tag=True):
-    """Removes the MAC of an address."""
+    """The operation that removes the neighbour (ARP) entry for ``addr`` from a device."""
 
     device: str
     addr: str
@@ -303,9 +323,11 @@ class ArpRequest(msgspec.Struct, frozen=True):
 
 
 class EntryEvent(msgspec.Struct, frozen=True):
-    """The kernel's report that an entry of one of our devices was added or removed.
+    """A kernel notification that an FDB or neighbour entry of an overlay device was added (``present``) or
+    removed.
 
-    ``key`` is a MAC for the two FDBs and an address for neighbours; ``value`` is what the entry maps it to.
+    ``key`` is a MAC for the two kinds of FDB entries, and an address for neighbours. ``value`` is what the entry
+    maps it to.
     """
 
     kind: str  # "self", "master" or "neighbour"

@@ -1,10 +1,10 @@
-"""A table of nftables as data, and the commands that turn one into another. Pure.
+"""An nftables table as data, and the commands that turn one table into another. Pure.
 
 Packets never see a chain half-way while it is flushed and filled in one transaction. When a chain is removed and
 recreated, a packet in transit may find it empty. So existing chains and sets are changed, and stay the same
-objects as long as they are wanted. For the same reason, no rule that forwards to tasks has an anonymous set: it
-would be a new one each time. (Measured under 2,900 connections a second: 55,000 changes of a chain of plain rules
-lost none, changes of a rule with a set in it one in 500.)
+objects as long as they are wanted. For the same reason, no rule that forwards to tasks has an anonymous set, which
+would be a new object each time. (Measured under 2,900 connections a second: 55,000 changes of a chain of plain
+rules lost no connection, while changes of a rule with a set lost one in 500.)
 """
 
 import re
@@ -20,16 +20,21 @@ _EXPIRING = re.compile(r"(\n\t\ttimeout \w+)\n\t\telements = \{[^}]*\}")
 
 
 class NftChain(msgspec.Struct, frozen=True):
-    """``hook`` is empty for a chain that is reached by jumps only."""
+    """An nftables chain with its rules as text. ``hook`` declares the type, hook and priority of a base chain, and
+    is empty for a chain that is reached by jumps only.
+    """
 
     rules: tuple[str, ...]
     hook: str = ""
 
 
 class NftSet(msgspec.Struct, frozen=True):
-    """``kind``: set, map, or that of an object without elements, such as ``ct timeout``. ``type``: its
-    declaration. ``elements``: key -> value, which is empty for a set. ``is_choice``: the keys count from 0, for a
-    random choice, and any value may have any of them."""
+    """A named nftables set or map, or another named object.
+
+    ``kind`` is ``set``, ``map``, or the kind of an object without elements, such as ``ct timeout``. ``type`` is
+    its declaration. ``elements`` maps keys to values, which are empty for a set. ``is_choice`` marks a map for a
+    random choice: its keys count from 0, and it does not matter which value has which key.
+    """
 
     kind: str
     type: str
@@ -47,13 +52,14 @@ class NftTable(msgspec.Struct, frozen=True):
 
     @property
     def ref(self) -> str:
-        """How commands refer to the table."""
+        """The table's family and name, as nft commands refer to it."""
         return f"{self.family} {self.name}"
 
 
 def renumbered(want: NftTable, have: NftTable) -> NftTable:
-    """Returns ``want`` with the numbers that the values of its choices have in ``have``, as far as possible. So a
-    further value, or one less, changes one or two elements."""
+    """Returns ``want`` with its maps for random choices renumbered, so that each value keeps the key that it has
+    in ``have`` where possible. Adding or removing a value then changes only one or two elements.
+    """
     former = {name: have.sets[name].elements for name, s in want.sets.items() if s.is_choice and name in have.sets}
     sets = {
         name: msgspec.structs.replace(want.sets[name], elements=_numbered(want.sets[name].elements, before))
@@ -63,6 +69,9 @@ def renumbered(want: NftTable, have: NftTable) -> NftTable:
 
 
 def _numbered(elements: Mapping[str, str], before: Mapping[str, str]) -> dict[str, str]:
+    """Returns ``elements`` with the same keys and values, paired so that as many values as possible keep their key
+    from ``before``.
+    """
     left = Counter(elements.values())
     kept = {}
     for number, value in before.items():
@@ -74,33 +83,37 @@ def _numbered(elements: Mapping[str, str], before: Mapping[str, str]) -> dict[st
 
 
 def objects(table: NftTable) -> dict[str, NftChain | NftSet]:
-    """Returns the chains and sets of a table, each by its kind and name, as in `listed`."""
+    """Returns the chains and sets of a table, by keys such as ``chain input``. `listed` uses the same keys."""
     sets = {f"{named.kind} {name}": named for name, named in table.sets.items()}
     return sets | {f"chain {name}": chain for name, chain in table.chains.items()}
 
 
 def listed(listing: str) -> dict[str, str]:
-    """Returns the parts of a table's listing: kind and name of each object -> its lines. Elements that expire
-    are left out."""
+    """Splits nft's listing of a table into its chains and sets, and returns the text of each by a key such as
+    ``chain input``. The elements of sets with a timeout are left out.
+    """
     parts = {found[1]: found[0] for found in _OBJECT.finditer(listing)}
     return {name: _EXPIRING.sub(r"\1", lines) for name, lines in parts.items()}
 
 
 def lists_as_given(content: NftChain | NftSet, lines: str) -> bool:
-    """Whether these lines of a listing show just the elements of a set, written as they were given."""
+    """Returns whether nft's listing of a set (``lines``) shows exactly the elements of ``content``, in the same
+    spelling. It is False for a chain and for a listing without elements.
+    """
     if isinstance(content, NftChain) or (shown := _ELEMENTS.search(lines)) is None:
         return False
     return {each.strip() for each in shown[1].split(",")} == set(_pairs(content, content.elements))
 
 
 def rewrite(want: NftTable, present: Iterable[tuple[str, str]] = ()) -> str:
-    """Returns the commands that bring the table to its desired state, whatever is in it. ``present`` lists what
-    there is: (kind, name) of chains, sets and maps."""
+    """Returns the nft commands that bring a table to ``want`` in place, whatever it contains now. ``present`` has
+    the kind and name of its existing chains, sets and maps, of which the unwanted are deleted.
+    """
     lines = [f"add table {want.ref}"]
     lines += [_declare_set(want, name) for name in want.sets]
     lines += [_declare_chain(want, name) for name in want.chains]
     stale = [(kind, name) for kind, name in present if name not in (want.chains if kind == "chain" else want.sets)]
-    # Rules first, as they refer to sets.
+    # Chains are flushed first, as their rules refer to sets.
     lines += [f"flush {kind} {want.ref} {name}" for kind, name in sorted(stale)]
     lines.append(refill(want, objects(want)))
     lines += [f"delete {kind} {want.ref} {name}" for kind, name in stale]
@@ -108,7 +121,9 @@ def rewrite(want: NftTable, present: Iterable[tuple[str, str]] = ()) -> str:
 
 
 def refill(table: NftTable, which: Collection[str]) -> str:
-    """Returns the commands that empty some of the table's `objects`, and fill them again."""
+    """Returns the nft commands that flush some chains and sets of a table, and fill them again. ``which`` names
+    them by keys such as ``chain input``.
+    """
     chains = {name: chain for name, chain in table.chains.items() if f"chain {name}" in which}
     sets = {name: named for name, named in table.sets.items() if f"{named.kind} {name}" in which}
     lines = [f"flush chain {table.ref} {name}" for name in chains]
@@ -121,13 +136,16 @@ def refill(table: NftTable, which: Collection[str]) -> str:
 
 
 def replace(want: NftTable) -> str:
-    """Returns the commands that recreate the table. Packets in transit may pass without it."""
+    """Returns the nft commands that delete the table and create it again. Packets in transit may pass without
+    it.
+    """
     return f"add table {want.ref}\ndelete table {want.ref}\n{rewrite(want)}"
 
 
 def changes(have: NftTable, want: NftTable) -> str:
-    """Returns the commands that turn one table into another of the same name; empty when they are equal. Chains of
-    the same name must have the same hook."""
+    """Returns the nft commands that turn the table ``have`` into ``want``, which has the same name. The result is
+    empty if they are equal. Chains of the same name must have the same hook.
+    """
     table = want.ref
     lines = [_declare_set(want, name) for name in want.sets if name not in have.sets]
     lines += [_declare_chain(want, name) for name in want.chains if name not in have.chains]

@@ -13,9 +13,12 @@ RELAY_UID: Final = 65529
 
 
 class ProxyServer(msgspec.Struct, frozen=True):
-    """A task that may still run, at the address and port to which this host connects. Connections must come from
-    ``source_addr``, which routes them through the mesh; it is empty for a task of this host. A task that is not
-    ``ready`` gets no new requests, but finishes those it has."""
+    """A task to which this host's HTTPS proxy sends requests, with the address and port to connect to.
+
+    Connections must come from ``source_addr``, which routes them through the routing mesh; it is empty for a task
+    of this host. A task that is not ``ready`` may still run: it gets no new requests, but finishes its open
+    requests.
+    """
 
     task_id: str
     addr: str
@@ -26,18 +29,18 @@ class ProxyServer(msgspec.Struct, frozen=True):
 
 
 class ProxyRoute(msgspec.Struct, frozen=True):
-    """A service with domains, and its tasks, ordered by id. All fields of a server but its ``task_id`` can change
-    while the task runs.
+    """One route of the HTTPS proxy: a service's domains, and the tasks that serve them, ordered by ID.
 
-    A service has a further route for its redirects, and for each domain with its own port. Their ``service_id``
-    goes on after a slash. A removed service has a route without domains until its tasks have ended.
+    All fields of a server but its ``task_id`` can change while the task runs. A service has a further route for
+    its redirects, and for each domain with its own port. The ``service_id`` of such a route has a suffix after a
+    slash. A removed service has a route without domains until its tasks have ended.
     """
 
     service_id: str
     service_name: str
     domains: tuple[Domain, ...]
     servers: tuple[ProxyServer, ...] = ()
-    #: No task will come, so no request waits for one.
+    #: Whether the service is scaled to zero. No request then waits for a task.
     scaled_to_zero: bool = False
     options: DomainOptions = DomainOptions()
     #: The name to which all its domains redirect, instead of having servers.

@@ -4,4 +4,6 @@ from pyswarm.overlay.types.network import VxlanParams
 
 
 class TapParams(VxlanParams, frozen=True):
-    """Those of a TAP device that stands in for a VXLAN device. They never equal a VXLAN device's."""
+    """The fixed settings of a TAP device that the UDP forwarder uses in place of a VXLAN device. They never
+    compare equal to the settings of a real VXLAN device.
+    """

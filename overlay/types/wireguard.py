@@ -7,7 +7,8 @@ import msgspec
 #: The number by which a host knows the tunnel's network namespace. The kernel gives others the lowest free one.
 TUNNEL_NSID = 0x707377
 TUNNEL_SUBNET = ipaddress.ip_network("169.254.208.0/20")
-#: Room for one subnet of that size for each relay. The tunnel's namespace has no other network to collide with.
+#: The range from which each relay gets a subnet of the size of ``TUNNEL_SUBNET``. The tunnel's namespace has no
+#: other network to collide with.
 _RELAYED_SUBNETS = ipaddress.ip_network("10.0.0.0/8")
 
 Endpoint = tuple[str, int]
@@ -19,12 +20,16 @@ def tunnel_addr(mesh_index: int) -> str:
 
 
 def relayed_addr(relay_index: int, mesh_index: int) -> str:
-    """Returns a host's address inside the tunnel for packets through the relay with this mesh index."""
+    """Returns the address inside the tunnel at which the host ``mesh_index`` is reached through the relay
+    ``relay_index``.
+    """
     return str(_RELAYED_SUBNETS[relay_index * TUNNEL_SUBNET.num_addresses + mesh_index])
 
 
 class WireguardPeer(msgspec.Struct, frozen=True):
-    """Another host. Without an ``endpoint``, the device keeps the one that it has or learns."""
+    """The WireGuard configuration for one other host. Without an ``endpoint``, the device keeps the endpoint that
+    it has or learns.
+    """
 
     endpoint: Endpoint | None
     allowed_ips: tuple[str, ...]
@@ -32,7 +37,9 @@ class WireguardPeer(msgspec.Struct, frozen=True):
 
 
 class PeerStatus(msgspec.Struct, frozen=True):
-    """A peer as the device has it. ``handshake_at_s`` counts from the epoch, and is 0 before the first."""
+    """The present state of a WireGuard peer: its configuration, last handshake and byte counters.
+    ``handshake_at_s`` is a Unix time, and 0 before the first handshake.
+    """
 
     peer: WireguardPeer
     handshake_at_s: int = 0
@@ -41,7 +48,7 @@ class PeerStatus(msgspec.Struct, frozen=True):
 
 
 class DeviceStatus(msgspec.Struct, frozen=True):
-    """A device's configuration and counters; its peers by public key."""
+    """The present state of a WireGuard device: its public key, its port, and its peers by their public keys."""
 
     public_key: str = ""
     port: int = 0
@@ -49,7 +56,9 @@ class DeviceStatus(msgspec.Struct, frozen=True):
 
 
 class DeviceChange(msgspec.Struct, frozen=True):
-    """Changes of a device, in this order. What is empty stays as it is."""
+    """A change to a WireGuard device: a new private key, a new port, peers to remove, and peers to add or update,
+    applied in this order. An empty field changes nothing.
+    """
 
     private_key: bytes = b""
     port: int = 0
@@ -57,5 +66,5 @@ class DeviceChange(msgspec.Struct, frozen=True):
     put: dict[str, WireguardPeer] = {}
 
     def __repr__(self) -> str:
-        """Leaves out the private key."""
+        """Returns the representation without the private key, which must not reach a log."""
         return f"DeviceChange(port={self.port}, remove={self.remove}, put={self.put})"

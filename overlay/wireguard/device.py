@@ -1,5 +1,6 @@
-"""This host's WireGuard device: the kernel's, or else that of wireguard-go. Blocking; raises OSError or
-OverlayError. Both outlive the daemon."""
+"""Manages this host's WireGuard device, which is the kernel's if possible, and otherwise that of wireguard-go.
+Both outlive the daemon. Blocking; raises OSError or OverlayError.
+"""
 
 import hashlib
 import os
@@ -35,7 +36,9 @@ def why_unavailable() -> str:
 
 
 class Device:
-    """The device of the daemon with this run directory."""
+    """Creates, configures and removes this host's WireGuard device, in the kernel or through wireguard-go. Its
+    name and its network namespace are derived from the daemon's run directory.
+    """
 
     def __init__(self, run_dir: Path) -> None:
         self.namespace = run_dir / "wireguard.netns"
@@ -47,11 +50,13 @@ class Device:
 
     @property
     def exists(self) -> bool:
-        """Whether the namespace is there, also from an earlier daemon."""
+        """Whether the tunnel's network namespace exists. An earlier daemon may have created it."""
         return self.namespace.exists()
 
     def ensure(self) -> bool:
-        """Makes the device unless it runs. Returns whether it was made, and so is without configuration."""
+        """Creates the WireGuard device, or starts wireguard-go, unless the device works already. Returns whether
+        the device is new, and so has no configuration.
+        """
         self.pid = self._uapi.pid()
         kind = tunnel.device_kind(self.namespace, self.name)
         if kind == "wireguard" or (kind == "tun" and self.pid is not None):
@@ -64,12 +69,14 @@ class Device:
         return True
 
     def set_link(self, mtu: int, addrs: frozenset[str] | None) -> None:
-        """See `tunnel.set_link`."""
+        """Brings the WireGuard device up with this MTU, and sets its addresses unless ``addrs`` is None."""
         with entered(str(self.namespace)):
             tunnel.set_link(self.name, mtu, addrs)
 
     def set_forwarding(self, forwards: bool) -> None:
-        """Lets packets from one peer pass to another, or not. Redirects are off, as there is no shorter way."""
+        """Turns IP forwarding between the device's peers on or off, as a relay needs it. ICMP redirects are always
+        turned off, as there is no shorter path.
+        """
         with entered(str(self.namespace)):
             for device, name, value in (
                 ("all", "send_redirects", "0"),
@@ -80,17 +87,17 @@ class Device:
                     write_setting(device, name, value)
 
     def read(self) -> DeviceStatus:
-        """Returns the configuration and the counters."""
+        """Returns the device's public key and port, and its peers with their handshake times and byte counters."""
         with entered(str(self.namespace)):
             return self._client().read()
 
     def change(self, change: DeviceChange) -> None:
-        """Applies a change of the configuration."""
+        """Applies a change of the device's private key, port and peers."""
         with entered(str(self.namespace)):
             self._client().change(change)
 
     def remove(self) -> None:
-        """Removes the process, the device and the namespace, as far as they exist."""
+        """Ends wireguard-go, and removes the device and its network namespace, as far as they exist."""
         self._end_process()
         tunnel.remove_namespace(self.namespace, self.name)
         self._uapi.path.unlink(missing_ok=True)
@@ -99,10 +106,11 @@ class Device:
         return KernelWireguardDevice(self.name) if self.pid is None else self._uapi
 
     def _start_process(self) -> int:
-        """Starts wireguard-go in the host's namespace, where its UDP socket stays, and moves its TUN device.
+        """Starts wireguard-go, moves its TUN device into the tunnel's network namespace, and returns its process
+        ID. The process runs in the host's namespace, where its UDP socket stays.
 
-        It notices within a second that the device is up. It could be given a device that is up already, but its
-        releases differ in the flags that they expect of one.
+        wireguard-go notices within a second that the device is up. It could be given a device that is up already,
+        but its releases differ in the flags that they expect of such a device.
         """
         program = find_program(_PROGRAM)
         if program is None:

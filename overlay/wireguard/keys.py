@@ -10,18 +10,21 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from pyswarm.common.system.durable import write_durably
 
 _KEY_BYTES = 32
-#: A handshake is repeated after five seconds, so a clock that is set back by less does no harm.
+#: How far the clock may be set back without a new key. A handshake is retried after five seconds, so a smaller
+#: step does no harm.
 _HARMLESS_STEP_S = 5.0
 
 
 def public_key(private_key: bytes) -> str:
-    """Returns the public key in base64."""
+    """Returns the public key, in base64, that belongs to a private WireGuard key."""
     public = X25519PrivateKey.from_private_bytes(private_key).public_key()
     return base64.b64encode(public.public_bytes_raw()).decode()
 
 
 class WireguardKeys:
-    """The newest key, and the earlier ones until the swarm knows the newest. Blocking; raises OSError."""
+    """Stores this host's private WireGuard keys in a file: the newest key, and earlier keys until the swarm knows
+    the newest. Blocking; raises OSError.
+    """
 
     def __init__(self, path: Path) -> None:
         """Reads the keys, or makes one if the file is missing or damaged."""
@@ -34,15 +37,17 @@ class WireguardKeys:
 
     @property
     def newest(self) -> str:
-        """The public key that this host reports."""
+        """The public key of the newest private key. This host reports it to the leader."""
         return public_key(self._private[-1])
 
     def rotate(self) -> None:
-        """Adds a key."""
+        """Generates a new private key, and stores it as the newest. The earlier keys are kept."""
         self._store([*self._private, X25519PrivateKey.generate().private_bytes_raw()])
 
     def use(self, public: str) -> bytes:
-        """Returns the private key for ``public``, or else the newest. Forgets those before a key that is found."""
+        """Returns the private key that belongs to the public key ``public``, and deletes all older keys. If there
+        is no such key, returns the newest.
+        """
         for position, private in enumerate(self._private):
             if public_key(private) == public:
                 if position:
@@ -52,8 +57,11 @@ class WireguardKeys:
         return self._private[-1]
 
     def follow_clock(self, now_s: float) -> None:
-        """Rotates if the clock was set back, also across a reboot: peers ignore a key's handshakes until their
-        timestamps pass the latest that they have seen. The file's mtime is the time of the last call."""
+        """Generates a new key if the clock was set back since the last call, even across a reboot.
+
+        Peers ignore a key's handshakes until their timestamps pass the latest that the peers have seen. The time
+        of the last call is kept as the key file's mtime.
+        """
         if now_s < self._path.stat().st_mtime - _HARMLESS_STEP_S:
             self.rotate()
         os.utime(self._path, (now_s, now_s))

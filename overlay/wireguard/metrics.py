@@ -7,7 +7,9 @@ from pyswarm.overlay.wireguard.plan import is_connected
 
 
 class TunnelMetrics:
-    """Registers the metrics with ``collectors``, or nowhere visible if that is None."""
+    """The Prometheus metrics of the WireGuard tunnel. They are registered with ``collectors``, and are not
+    exported if that is None.
+    """
 
     def __init__(self, collectors: CollectorRegistry | None) -> None:
         collectors = CollectorRegistry() if collectors is None else collectors
@@ -34,7 +36,7 @@ class TunnelMetrics:
         )
 
     def report(self, status: DeviceStatus, now_s: float) -> None:
-        """Reports what a pass has read."""
+        """Updates the metrics of peers and transferred bytes from the device's status."""
         self._peers.set(len(status.peers))
         self._connected.set(sum(is_connected(each, now_s) for each in status.peers.values()))
         last, self._last = self._last or status, status

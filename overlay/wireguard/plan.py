@@ -1,4 +1,4 @@
-"""Decides which peers this host's tunnel has, and how a device gets there. Pure."""
+"""Decides which peers this host's WireGuard tunnel has, and which changes its device needs. Pure."""
 
 from collections.abc import Mapping
 
@@ -10,7 +10,7 @@ from pyswarm.overlay.types.addresses import normal_host
 from pyswarm.overlay.types.wireguard import TUNNEL_SUBNET, DeviceStatus, PeerStatus, WireguardPeer, tunnel_addr
 from pyswarm.overlay.wireguard import relay
 
-#: Keeps a session open to every peer, and a router's mapping for it.
+#: The keepalive interval. It keeps a session open to every peer, and a NAT router's mapping for that session.
 KEEPALIVE_S = 25
 #: WireGuard discards a session that was not renewed for this long.
 SESSION_S = 180
@@ -28,7 +28,9 @@ class Tunnel(msgspec.Struct, frozen=True):
 
 
 def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: str, port: int) -> Tunnel | None:
-    """Returns the tunnel of the host ``node_id``; None while it is not listed, as in an etcd that is refilled."""
+    """Returns the desired WireGuard key, addresses and peers of the host ``node_id``. Returns None while that host
+    has no mesh index or is not in ``nodes``, as when etcd is being refilled.
+    """
     own = nodes.get(node_id)
     if own is None or not own.mesh_index:
         return None
@@ -47,17 +49,18 @@ def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: 
 
 
 def is_connected(status: PeerStatus, now_s: float) -> bool:
-    """Whether the device has a session with this peer."""
+    """Returns whether the last handshake with a peer is recent enough for its WireGuard session to be valid."""
     return status.handshake_at_s > 0 and now_s - status.handshake_at_s <= SESSION_S
 
 
 def plan_peers(
     want: Mapping[str, WireguardPeer], before: Mapping[str, WireguardPeer], have: DeviceStatus, now_s: float
 ) -> tuple[tuple[str, ...], dict[str, WireguardPeer]]:
-    """Returns the peers to remove and those to put. ``before`` is what the last pass wanted.
+    """Returns the public keys of the peers to remove from the device, and the peers to add or update. ``before``
+    has the peers that the last pass wanted.
 
-    WireGuard follows a peer to the address that its packets come from. That is undone only if the desired endpoint
-    changes, or if the peer has no session.
+    WireGuard follows a peer to the address that its packets come from. That learned endpoint is overwritten only
+    if the desired endpoint changes, or if the peer has no session.
     """
     remove = tuple(sorted(have.peers.keys() - want.keys()))
     # A host's new key is expected at the endpoint of its old one.
@@ -79,6 +82,8 @@ def plan_peers(
 
 
 def has_rotated(want: Mapping[str, WireguardPeer], before: Mapping[str, WireguardPeer]) -> bool:
-    """Whether a peer has another key than before."""
+    """Returns whether any host has replaced its WireGuard key: a new key in ``want`` has an allowed IP of a key
+    that is only in ``before``.
+    """
     gone = {ip for key in before.keys() - want.keys() for ip in before[key].allowed_ips}
     return any(ip in gone for key in want.keys() - before.keys() for ip in want[key].allowed_ips)

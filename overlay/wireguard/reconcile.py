@@ -12,14 +12,18 @@ from pyswarm.overlay.wireguard.plan import Tunnel, plan_peers
 
 
 class TunnelOutcome(NamedTuple):
-    """The result of a pass."""
+    """The result of reconciling the WireGuard device once: its status afterwards, and whether it had to be
+    created.
+    """
 
     status: DeviceStatus
     device_made: bool
 
 
 class TunnelReconciler:
-    """Compares and repairs. Not thread-safe: one thread at a time."""
+    """Keeps this host's WireGuard device, with its key, port and peers, equal to the desired state. Blocking, and
+    for one thread at a time.
+    """
 
     def __init__(self, device: Device, port: int) -> None:
         self._device = device
@@ -29,12 +33,16 @@ class TunnelReconciler:
         self._public_key = ""
 
     def ensure_namespace(self) -> bool:
-        """Returns whether the namespace had to be made. Raises OSError."""
+        """Creates the tunnel's network namespace unless it exists, and returns whether it or its ID was missing.
+        Raises OSError.
+        """
         return ensure_namespace(self._device.namespace)
 
     def run(self, want: Tunnel | None, keys: WireguardKeys, mtu: int, now_s: float) -> TunnelOutcome:
-        """Brings the device to ``want``. With None it keeps its configuration, also if it has to be recreated.
-        Raises OSError and OverlayError."""
+        """Creates the WireGuard device if necessary, configures it as ``want`` says, and returns the outcome. If
+        ``want`` is None, the device keeps its key and peers, even if it has to be recreated. Raises OSError and
+        OverlayError.
+        """
         made = self._device.ensure()
         self._device.set_link(mtu, None if want is None else want.addrs)
         have = self._device.read()
@@ -65,7 +73,9 @@ class TunnelReconciler:
         self.peers = {}
 
     def _check_port(self) -> None:
-        """wireguard-go does not report a port that it cannot open."""
+        """Raises OverlayError if WireGuard's UDP port is in use. wireguard-go itself does not report a port that
+        it cannot open.
+        """
         with socket.socket(type=socket.SOCK_DGRAM) as probe:
             try:
                 probe.bind(("", self._port))

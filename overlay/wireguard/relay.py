@@ -14,7 +14,9 @@ _PREFIX_LENGTH = TUNNEL_SUBNET.prefixlen
 
 
 def relays_among(nodes: Collection[NodeEntry]) -> list[int]:
-    """Returns the mesh indexes of the relays. There are none unless a node is behind NAT."""
+    """Returns the sorted mesh indexes of the nodes that relay for hosts behind NAT. The list is empty unless some
+    node is behind NAT.
+    """
     if not any(node.public_addr for node in nodes):
         return []
     return sorted(node.mesh_index for node in nodes if node.relay and node.mesh_index)
@@ -26,7 +28,9 @@ def interface_addrs(own: NodeEntry, relays: Iterable[int]) -> list[str]:
 
 
 def allowed_ips(own: NodeEntry, peer: NodeEntry, relays: Collection[int]) -> list[str]:
-    """Returns the relayed addresses that are behind a peer."""
+    """Returns the additional allowed IPs that a WireGuard peer needs for relaying: the peer's whole subnet if it
+    is a relay, and the peer's address in this host's subnet if this host is a relay.
+    """
     allowed = []
     if peer.mesh_index in relays:
         allowed.append(f"{relayed_addr(peer.mesh_index, 0)}/{_PREFIX_LENGTH}")
@@ -36,20 +40,28 @@ def allowed_ips(own: NodeEntry, peer: NodeEntry, relays: Collection[int]) -> lis
 
 
 def endpoint_addr(own: NodeEntry, peer: NodeEntry) -> str:
-    """Returns the address at which a peer is tried first. WireGuard then follows the source of its packets."""
+    """Returns the address to which WireGuard first sends a peer's packets. WireGuard then follows the source of
+    the peer's packets.
+
+    For a peer behind NAT it is the router's public address, unless the peer is on this host's LAN or has a
+    separate data path. In all other cases it is the peer's data-path address.
+    """
     is_on_same_lan = peer.public_addr == own.public_addr and peer.underlay_addr != own.underlay_addr
     has_own_data_path = bool(peer.advertise_addr)
     return peer.underlay_addr if is_on_same_lan or has_own_data_path else peer.public_addr or peer.underlay_addr
 
 
 def probed_peers(own: NodeEntry, peers: Iterable[NodeEntry]) -> list[NodeEntry]:
-    """Returns the peers that have NAT between them and this host."""
+    """Returns the peers whose paths have to be probed because they, or this host, are behind NAT."""
     return [peer for peer in peers if own.public_addr or peer.public_addr]
 
 
 def choose_relay(current: int | None, round_trips_s: Mapping[int, float]) -> int | None:
-    """Returns the relay for a peer that does not answer directly. ``round_trips_s`` has the relays through which
-    it answered. A change needs a path that is known to work, and a working relay is kept."""
+    """Returns the mesh index of the relay to use for a peer that does not answer directly.
+
+    ``round_trips_s`` has the relays through which the peer answered. The ``current`` relay, which may be None, is
+    kept if it works or if no relay works. Otherwise the fastest relay is chosen.
+    """
     if current in round_trips_s or not round_trips_s:
         return current
     return min(round_trips_s, key=round_trips_s.__getitem__)

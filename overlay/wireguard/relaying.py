@@ -1,6 +1,6 @@
-"""Probes the paths to peers beyond NAT, and keeps the relay of each one that does not answer directly.
+"""Probes the paths to WireGuard peers across NAT, and chooses a relay for each peer that does not answer directly.
 
-The probes also open the routers at both ends for each other, and keep them open.
+The probes also open the NAT routers at both ends for each other, and keep them open.
 """
 
 import asyncio
@@ -29,7 +29,9 @@ Probe = Callable[[list[str]], Awaitable[Mapping[str, float]]]
 
 
 def tunnel_probe(namespace: str, device: str) -> Probe:
-    """Returns a probe that pings from the tunnel's namespace."""
+    """Returns an async function that pings addresses through the WireGuard device in ``namespace``, and returns
+    the round-trip times of those that answer.
+    """
 
     def round_trips_s(addrs: list[str]) -> dict[str, float]:
         with entered(namespace):
@@ -40,8 +42,11 @@ def tunnel_probe(namespace: str, device: str) -> Probe:
 
 
 class Relaying:
-    """``relayed`` has the mesh index of the relay for each peer that needs one, by node id. It is kept in
-    ``file``, so that a restarted daemon does not interrupt relayed traffic."""
+    """Probes the WireGuard peers across NAT, and chooses a relay for each peer that does not answer directly.
+
+    ``relayed`` has the mesh index of the relay for each such peer, by node ID, and is passed to ``on_change`` when
+    it changes. It is saved in ``file``, so that a restarted daemon does not interrupt relayed traffic.
+    """
 
     def __init__(
         self, node_id: str, clock: Clock, probe: Probe, file: Path, on_change: Callable[[Mapping[str, int]], None]
@@ -60,7 +65,9 @@ class Relaying:
             self.relayed = {}
 
     def update(self, nodes: Mapping[str, NodeEntry]) -> None:
-        """Takes the swarm's nodes. A list without this one is incomplete, as in an etcd that is refilled."""
+        """Stores the swarm's nodes, and starts or stops probing depending on whether any peer is across NAT. A
+        mapping without this host is ignored, as it is incomplete, for example while etcd is refilled.
+        """
         if self._node_id not in nodes:
             return
         self._nodes = nodes
@@ -71,7 +78,7 @@ class Relaying:
             self._set({})
 
     async def run(self) -> None:
-        """Probes while there is NAT, until it is cancelled."""
+        """Probes the peers at regular intervals while any of them is across NAT, until it is cancelled."""
         while True:
             await self._has_nat.wait()
             try:
@@ -82,7 +89,9 @@ class Relaying:
             await self._clock.sleep(_INTERVAL_S)
 
     async def probe_once(self) -> None:
-        """Probes each peer directly, and through all relays if it did not answer the last time."""
+        """Pings each peer across NAT directly, and updates the choice of relays. A peer that did not answer the
+        last time, or that uses a relay, is also pinged through all relays.
+        """
         peers, relays = self._peers(), relays_among(self._nodes.values())
         own = self._nodes[self._node_id].mesh_index if peers else 0
         detours = {
@@ -107,6 +116,9 @@ class Relaying:
         return probed_peers(own, usable.values()) if own is not None else []
 
     def _set(self, relayed: dict[str, int]) -> None:
+        """Stores a new choice of relays, logs the changes, calls ``on_change`` and saves the choice in the file.
+        Does nothing if the choice is unchanged.
+        """
         if relayed == self.relayed:
             return
         names = {node.mesh_index: node.hostname for node in self._nodes.values()}

@@ -29,27 +29,30 @@ from pyswarm.overlay.wireguard.reconcile import TunnelReconciler
 log = get_logger("overlay")
 
 RESYNC_S = 5.0
-#: A host changes to its new key when etcd has it, and its peers this much later. In that order WireGuard queues
-#: the host's packets meanwhile; in the other, the peers would drop them.
+#: How long peers wait before they switch to a host's new key. The host itself switches as soon as etcd has the
+#: key. In that order WireGuard queues the host's packets meanwhile; in the other order, the peers would drop them.
 ROTATION_DELAY_S = 0.1
-#: Keys are rotated with certificates, for which managers restart. Hosts hear of a new key at the same time only
-#: once that is over.
+#: The wait before a key is rotated. Keys are rotated with certificates, for which managers restart. Only after
+#: those restarts do all hosts hear of a new key at the same time.
 ROTATION_START_S = 60.0
-#: Two hosts that rotate at once would lose what they have queued for each other.
+#: A further wait for each mesh index, so that hosts rotate one after the other. Two hosts that rotate at once
+#: would lose what they have queued for each other.
 _ROTATION_SPACING_S = 1.0
 
 
 class TunnelPaths(NamedTuple):
-    """Where the tunnel keeps its keys, and the daemon's run directory."""
+    """The paths that the WireGuard tunnel uses: the file with its keys, and the daemon's run directory."""
 
     key_file: Path
     run_dir: Path
 
 
 class WireGuard:
-    """This host's end of the tunnel. ``key`` is its public key; if that is empty, ``error`` says why.
+    """Runs this host's end of the WireGuard tunnel while the swarm needs it, and manages its keys.
 
-    ``on_change`` gets both when either changes. ``on_namespace`` is called once VXLAN devices can be made in it.
+    ``key`` is the host's public key. If that is empty, ``error`` says why. ``on_change`` is called with both when
+    either changes. ``on_namespace`` is called when the tunnel's network namespace was created, so that VXLAN
+    devices can use it.
     """
 
     def __init__(
@@ -72,7 +75,7 @@ class WireGuard:
         self._underlay_addr = underlay_addr
         self._transport = transport
         self._key_file = paths.key_file
-        #: Exists while a rotation is planned, so that a restart does not cancel it.
+        #: A file that exists while a key rotation is scheduled, so that a restart does not cancel the rotation.
         self._rotation_file = paths.key_file.with_suffix(".rotate")
         self._clock = clock
         self._on_change = on_change
@@ -92,7 +95,9 @@ class WireGuard:
         self._watched: tuple[int, int] | None = None  # pid, pidfd
 
     async def start(self) -> None:
-        """Reads or makes the key, and takes over the tunnel of an earlier daemon."""
+        """Loads or generates the host's key, and starts the loop that maintains the tunnel. That loop takes over a
+        tunnel that an earlier daemon left, and a scheduled key rotation is resumed.
+        """
         self._thread.start()
         await self._find_key()
         self._loop.start()
@@ -101,25 +106,31 @@ class WireGuard:
             self.rotate(ROTATION_START_S)
 
     async def stop(self) -> None:
-        """Stops supervising. The tunnel stays, so containers go on talking."""
+        """Stops the loop that maintains the tunnel. The tunnel itself stays, so containers keep their
+        connections.
+        """
         await self._tasks.stop()
         await self._loop.stop()
         self._watch(None)
         self._thread.stop()
 
     def update(self, state: OverlayState) -> None:
-        """Takes the newest desired state."""
+        """Stores the newest desired state, and schedules a reconciliation if the nodes or the need for a tunnel
+        have changed.
+        """
         before, self._state = self._state, state
         if before is None or before.nodes != state.nodes or needs_tunnel(before) != needs_tunnel(state):
             self._loop.wake()
 
     def move(self, underlay_addr: str) -> None:
-        """Takes this host's new address."""
+        """Sets this host's new data-path address, and schedules a reconciliation of the tunnel."""
         self._underlay_addr = underlay_addr
         self._loop.wake()
 
     async def attach(self, network_id: str) -> None:
-        """Returns once the tunnel runs, and keeps it until `detach`. Raises OverlayError."""
+        """Starts the tunnel for an encrypted network if necessary, and keeps it running until `detach`. Returns
+        once the tunnel runs. Raises OverlayError if this host cannot run it.
+        """
         self._attached.add(network_id)
         await self._pass()
         if reason := self.error or self._failure:
@@ -127,11 +138,15 @@ class WireGuard:
             raise OverlayError(f"this host cannot run encrypted networks: {reason}")
 
     def detach(self, network_id: str) -> None:
-        """Reverses `attach`; an unknown network is ignored."""
+        """Records that an encrypted network no longer needs the tunnel on this host. An unknown network is
+        ignored.
+        """
         self._attached.discard(network_id)
 
     def rotate(self, delay_s: float = ROTATION_START_S) -> None:
-        """Has a new key made after ``delay_s``, which begins again with each call."""
+        """Schedules the generation of a new WireGuard key after ``delay_s``, plus a wait that differs from host to
+        host. Another call restarts the delay.
+        """
         if self._rotation is not None:
             self._rotation.cancel()
         with suppress(OSError):
@@ -163,6 +178,7 @@ class WireGuard:
             await self._clock.sleep(RESYNC_S)
 
     async def _find_key(self) -> None:
+        """Loads or generates this host's key and reports it, or reports why this host cannot run WireGuard."""
         if reason := await self._thread.run(why_unavailable):
             self._report("", reason)
             return
@@ -179,7 +195,9 @@ class WireGuard:
             self._on_change(key, error)
 
     def _is_needed(self) -> bool:
-        """Without a complete state, a tunnel that exists stays."""
+        """Returns whether this host needs the WireGuard tunnel, because something in the swarm is encrypted or
+        replicated. Without a complete state from etcd, an existing tunnel counts as needed.
+        """
         state = self._state
         if self._attached or (state is not None and (needs_tunnel(state) or replicates(state))):
             return True
@@ -238,7 +256,9 @@ class WireGuard:
         return desired_tunnel(nodes, self._node_id, self._underlay_addr, self._transport.wireguard_port)
 
     def _tunnel_mtu(self) -> int:
-        """Keeps the last MTU while this host lacks its address, which the tunnel does not depend on."""
+        """Returns the MTU for the WireGuard device, derived from the data-path interface. While this host lacks
+        its data-path address, it returns the last known MTU, as the tunnel does not depend on that address.
+        """
         try:
             with RouteSocket() as route:
                 self._mtu = self._transport.tunnel_mtu(find_underlay(route, self._underlay_addr))
@@ -248,7 +268,9 @@ class WireGuard:
         return self._mtu
 
     def _watch(self, pid: int | None) -> None:
-        """Has a pass begin when this process ends, whether or not it is a child of this one."""
+        """Watches the wireguard-go process ``pid``, so that a reconciliation begins when it ends. It need not be a
+        child of this process. None stops watching.
+        """
         loop = asyncio.get_running_loop()
         if self._watched is not None:
             if self._watched[0] == pid:

@@ -15,13 +15,15 @@ _CREDENTIALS = struct.Struct("=iII")
 
 
 class UapiDevice:
-    """The device of the wireguard-go that was started with this name."""
+    """Reads and configures the wireguard-go device with this name, through the Unix socket of its process."""
 
     def __init__(self, name: str) -> None:
         self.path = _SOCKETS / f"{name}.sock"
 
     def pid(self) -> int | None:
-        """Returns the id of the process; None if none listens."""
+        """Returns the ID of the wireguard-go process that listens on the device's socket, or None if none
+        listens.
+        """
         try:
             with self._connect() as connection:
                 credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
@@ -30,7 +32,7 @@ class UapiDevice:
         return int(_CREDENTIALS.unpack(credentials)[0])
 
     def read(self) -> DeviceStatus:
-        """Returns the configuration and the counters."""
+        """Returns the device's public key and port, and its peers with their handshake times and byte counters."""
         own: dict[str, str] = {}
         fields, peers = own, []
         for name, value in self._request(["get=1"]):
@@ -48,7 +50,7 @@ class UapiDevice:
         )
 
     def change(self, change: DeviceChange) -> None:
-        """Applies the change in one request."""
+        """Applies a change of the device's private key, port and peers, in one request."""
         lines = ["set=1"]
         if change.private_key:
             lines.append(f"private_key={change.private_key.hex()}")
@@ -76,6 +78,9 @@ class UapiDevice:
         return connection
 
     def _request(self, lines: list[str]) -> list[tuple[str, str]]:
+        """Sends a request to wireguard-go, and returns the names and values of its response. Raises OSError if it
+        reports an error.
+        """
         fields = []
         with self._connect() as connection, connection.makefile() as response:
             connection.sendall("\n".join([*lines, "", ""]).encode())
