@@ -49,6 +49,7 @@ from pyswarm.manager.resources.volume_records.presence import ask_about_paths, a
 from pyswarm.manager.resources.volume_records.settings import check_settings
 from pyswarm.manager.resources.volume_records.stranded import hostname_of
 from pyswarm.manager.volume_data.backups import create, read, records, replacement, restore, verify
+from pyswarm.manager.volume_data.backups.replacement_plan import plan_replacement
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key, require_store
 from pyswarm.manager.volume_data.operations.restorability import PathReports, room_for, why_not_restorable
 from pyswarm.manager.volume_data.operations.steps import require_upgraded
@@ -228,7 +229,7 @@ class VolumeBackups:
             else:
                 source = gateway_end(view, gateway_id)
             named = None if is_its_node else _named_node(view, request.node)
-            planned = replacement.plan(view, volume, source, reports, named)
+            planned = plan_replacement(view, volume, source, reports, named)
             if is_path(path) and planned.node.id != volume.node_id:
                 require_own_path(caller, planned.node.id, path, view)
             if other is None and volume.settings.size_bytes:

@@ -26,7 +26,8 @@ from pyswarm.manager.control.requests import decoded
 from pyswarm.manager.nodes.queries import QueryBroker
 from pyswarm.manager.resources.volume_records.copies import volume_ref
 from pyswarm.manager.resources.volume_records.presence import ask_before_restore, by_volume_id, inspect_paths
-from pyswarm.manager.volume_data.backups import records, replacement
+from pyswarm.manager.volume_data.backups import records
+from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.operations.restorability import PathReports
 from pyswarm.manager.volume_data.projects import choice, data, restore, unsent
 from pyswarm.manager.volume_data.projects.unsent import UnsentCopy, UnsentSet
@@ -172,7 +173,7 @@ def _how_to_name_all(view: View, found: UnsentSet) -> str:
 
 def _plan_replacements(
     view: View, copies: Sequence[UnsentCopy], sources: Sequence[Backup | StreamEnd], reports: PathReports
-) -> list[replacement.ReplacementPlan]:
+) -> list[ReplacementPlan]:
     """Returns how each volume gets its data. Raises PermissionDenied if the caller may not replace one."""
     caller = require_caller(view, ORIGIN.get())
     volumes = [view.volumes.find(copy.volume.id) for copy in copies]

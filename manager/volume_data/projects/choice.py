@@ -15,6 +15,7 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records.copies import RecoveryCopy
 from pyswarm.manager.resources.volume_records.groups import group_of
 from pyswarm.manager.volume_data.backups import records, replacement
+from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan, plan_replacement
 from pyswarm.manager.volume_data.operations.restorability import PathReports, recorded_inside, room_for
 from pyswarm.manager.volume_data.operations.targets import candidate_nodes
 from pyswarm.manager.volume_data.projects import data
@@ -79,7 +80,7 @@ def choose(
 
 def plan_replacements(
     view: View, sources: Iterable[tuple[Volume, Backup | StreamEnd | Volume]], reports: PathReports
-) -> list[replacement.ReplacementPlan]:
+) -> list[ReplacementPlan]:
     """Returns a plan for replacing each volume's data by its source. The volumes of a group whose node is gone all
     get the same new node.
 
@@ -93,7 +94,7 @@ def plan_replacements(
     for volume, source in sources:
         disk = volume.node_id, volume.mount_point
         reserved_for[volume.id] = reserved_bytes[disk]
-        plans.append(replacement.plan(view, volume, source, reports, reserved_bytes=reserved_bytes[disk]))
+        plans.append(plan_replacement(view, volume, source, reports, reserved_bytes=reserved_bytes[disk]))
         if volume.mount_point:
             reserved_bytes[disk] += room_for(source)
     moving = {plan.volume.id: plan for plan in plans if plan.node.id != plan.volume.node_id}
@@ -105,14 +106,14 @@ def plan_replacements(
 
 
 def _on_one_node(
-    view: View, plans: Sequence[replacement.ReplacementPlan], reports: PathReports, reserved_for: Mapping[str, int]
-) -> list[replacement.ReplacementPlan]:
+    view: View, plans: Sequence[ReplacementPlan], reports: PathReports, reserved_for: Mapping[str, int]
+) -> list[ReplacementPlan]:
     """Returns the plans for the best node that can take all of their volumes, or raises the best node's error."""
     errors = []
     for node in candidate_nodes(view, plans[0].volume):
         try:
             return [
-                replacement.plan(
+                plan_replacement(
                     view, volume, source, reports, reserved_bytes=reserved_for[volume.id], shared=node
                 )
                 for volume, source, *_ in plans

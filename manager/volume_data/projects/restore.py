@@ -30,6 +30,7 @@ from pyswarm.manager.resources.volume_records.path_stacks import NO_STACK, stack
 from pyswarm.manager.tasks.orchestrator.plan_stopped import started
 from pyswarm.manager.tasks.orchestrator.schedule import resumed
 from pyswarm.manager.volume_data.backups import replacement
+from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.operations import steps
 from pyswarm.manager.volume_data.operations.steps import Order, Run, Wait
 from pyswarm.manager.volume_data.projects import data
@@ -53,7 +54,7 @@ class _State(msgspec.Struct, frozen=True, kw_only=True):
 def begin(
     tx: Transaction,
     project: str,
-    plans: Sequence[replacement.ReplacementPlan],
+    plans: Sequence[ReplacementPlan],
     replaced: str,
     *,
     stays_stopped: bool,
@@ -69,7 +70,7 @@ def begin(
     return _begin(tx, spec, state, plans, replaced, _failed_swaps(tx.view, project))
 
 
-def begin_without_project(tx: Transaction, plans: Sequence[replacement.ReplacementPlan]) -> Operation:
+def begin_without_project(tx: Transaction, plans: Sequence[ReplacementPlan]) -> Operation:
     """Starts the restore of volumes whose services are in several projects, or in none."""
     stacks = (stack for planned in plans for stack in stacks_in(planned.volume.spec.labels) or {NO_STACK})
     # No project has such a name, because it contains a slash.
@@ -82,7 +83,7 @@ def _begin(
     tx: Transaction,
     spec: OperationSpec,
     state: _State,
-    plans: Sequence[replacement.ReplacementPlan],
+    plans: Sequence[ReplacementPlan],
     replaced: str,
     failed: Sequence[Operation],
 ) -> Operation:
@@ -123,7 +124,7 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
 
 
-def _has_got(view: View, planned: replacement.ReplacementPlan, op: Operation, replaced: str) -> bool:
+def _has_got(view: View, planned: ReplacementPlan, op: Operation, replaced: str) -> bool:
     """Returns whether the failed restore ``op`` has already given the volume the data that is planned for it."""
     source, last = planned.source, planned.volume.replacement
     if last is None or not op.created_at <= last.at <= op.updated_at:

@@ -22,6 +22,7 @@ from pyswarm.common.types.replication import Replication
 from pyswarm.common.types.volume import VolumeSettings
 from pyswarm.manager.resources.volume_records import volume_id
 from pyswarm.manager.volume_data.backups import replacement
+from pyswarm.manager.volume_data.backups.replacement_plan import ReplacementPlan
 from pyswarm.manager.volume_data.backupstores import ensure_recovery_key
 from pyswarm.manager.volume_data.kinds import KINDS
 from pyswarm.manager.volume_data.operations import steps
@@ -68,7 +69,7 @@ class World:
 
     async def begin(self, held: str = "") -> Operation:
         self.held, node = held, self.store.view.nodes.find(self.before.node_id)
-        planned = replacement.ReplacementPlan(self.volume, BACKUP, node, self.volume.spec.name)
+        planned = ReplacementPlan(self.volume, BACKUP, node, self.volume.spec.name)
         op = await self.store.update(lambda tx: replacement.begin(tx, planned))
         await eventually(lambda: not held or held in self.done, f"{held} runs")
         return self.store.view.operations.find(op.id)
@@ -133,7 +134,7 @@ async def test_a_standby_that_is_the_last_copy_of_the_old_data_is_kept(world: Wo
 async def test_the_former_node_of_a_volume_that_is_replaced_elsewhere_has_an_outdated_copy(world: World) -> None:
     other = world.store.view.nodes.find(world.before.replication.standby_node_id)
     op = await world.store.update(
-        lambda tx: replacement.begin(tx, replacement.ReplacementPlan(world.volume, BACKUP, other, "data"))
+        lambda tx: replacement.begin(tx, ReplacementPlan(world.volume, BACKUP, other, "data"))
     )
     assert (await world.swarm.ended(op)).state is OperationState.COMPLETED
     moved = world.store.view.volumes.find(volume_id(other.id, "data"))

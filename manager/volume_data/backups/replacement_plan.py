@@ -1,0 +1,164 @@
+"""Decides whether a volume's data can be replaced, and on which node. ``replacement.py`` has the steps. Pure.
+
+1. The data is replaced on the volume's own node.
+2. If that node is gone, the new data goes to the chosen node, or else to the best node on which the volume's tasks
+   can run. That node must have neither a volume of the same name nor the volume's synchronous standby.
+3. A single file is replaced only by a single file. Nothing is replaced while another node has a newer copy.
+4. Another volume is a source only if it can be swapped in: it is on the same node, is unused, has no standby, and
+   has the same kind of file system. A path is swapped only within the directory that keeps its replaced data.
+"""
+
+import posixpath
+from typing import NamedTuple
+
+from pyswarm.common.command_lines import in_quotes, quoted_command
+from pyswarm.common.compatibility import features
+from pyswarm.common.docker.recorded_paths import FILE_LABEL
+from pyswarm.common.errors import FailedPrecondition
+from pyswarm.common.types import Node, Volume
+from pyswarm.common.types.backup import Backup
+from pyswarm.common.types.operation import StreamEnd
+from pyswarm.common.types.replacement import kept_stem
+from pyswarm.common.volumes.names import is_path, on_host
+from pyswarm.manager.consensus.state import View
+from pyswarm.manager.resources.volume_records.copies import copies_of, removal_command, volume_ref
+from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.mounts import volume_id
+from pyswarm.manager.resources.volume_records.stopped import tasks_using
+from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
+from pyswarm.manager.volume_data.operations import steps
+from pyswarm.manager.volume_data.operations.restorability import (
+    PathReports,
+    RestoreRefusal,
+    room_for,
+    why_not_restorable,
+)
+from pyswarm.manager.volume_data.operations.targets import candidate_nodes, require_open
+
+
+class ReplacementPlan(NamedTuple):
+    """A checked plan to replace a volume's data: from which source, and on which node."""
+
+    volume: Volume
+    #: A backup, the archive that a gateway sends, or another volume, which then gets the replaced data.
+    source: Backup | StreamEnd | Volume
+    node: Node
+    #: The volume's name, or for a path where its links lead.
+    location: str
+    is_mount_point: bool = False
+
+
+def plan_replacement(
+    view: View,
+    volume: Volume,
+    source: Backup | StreamEnd | Volume,
+    reports: PathReports,
+    named: Node | None = None,
+    *,
+    reserved_bytes: int = 0,
+    shared: Node | None = None,
+) -> ReplacementPlan:
+    """Checks that the volume's data can be replaced by that of ``source``, and returns the plan. Raises
+    FailedPrecondition if it cannot.
+
+    ``named`` is the node that the user has chosen, and ``shared`` the node that is to get the volume's group.
+    ``reserved_bytes`` is what other paths of the same restore need of the volume's disk.
+    """
+    name, is_in_place = volume.spec.name, not is_gone(view, volume.node_id)
+    size_bytes = room_for(source) + reserved_bytes
+    node = _node_for(view, volume, named, shared, reports, size_bytes)
+    if not isinstance(source, StreamEnd) and (FILE_LABEL in source.spec.labels) != (
+        FILE_LABEL in volume.spec.labels
+    ):
+        raise FailedPrecondition(f"only one of {name} and {source.spec.name} is a single file: choose other data")
+    if volume.replication.newer_node_id:
+        raise FailedPrecondition(
+            f"another node has a newer copy of volume {name}: run "
+            f"{quoted_command('pyswarm volume failover', volume_ref(view, volume))} first"
+        )
+    planned = ReplacementPlan(volume, source, node, name)
+    if is_in_place and volume.real_path and (info := reports[volume.id]).real_path:
+        planned = ReplacementPlan(volume, source, node, info.real_path, info.mount_point == info.real_path)
+    if isinstance(source, Volume):
+        _require_swappable(view, planned, source)
+    return planned
+
+
+def _node_for(
+    view: View, volume: Volume, named: Node | None, shared: Node | None, reports: PathReports, size_bytes: int
+) -> Node:
+    """Returns the node that gets the new data, which is the volume's own node. If that is gone, it is the
+    ``named`` or ``shared`` node, or else the best node on which the volume's tasks can run. Raises
+    FailedPrecondition.
+    """
+    name, hostname = volume.spec.name, hostname_of(view, volume)
+
+    def refusal_of(node: Node) -> RestoreRefusal | None:
+        steps.require_upgraded(node, features.REPLACED_VOLUMES)
+        if not is_path(name):
+            return None
+        # The same path on another host is other data. A host that has joined again is not another host.
+        replaces = named is not None or node.id == volume.node_id or node.description.hostname == hostname
+        return why_not_restorable(view, node, name, reports, size_bytes=size_bytes, replaces=replaces)
+
+    if not is_gone(view, volume.node_id):
+        if named is not None and named.id != volume.node_id:
+            raise FailedPrecondition(
+                f"volume {name} is replaced on {hostname}, where it is: leave the node out, and move it later"
+            )
+        own = view.nodes.find(volume.node_id)
+        if (refusal := refusal_of(own)) is not None:
+            raise refusal.error()
+        return own
+    group = group_of(view, volume)
+    chosen = named or shared
+    reasons: list[str] = []
+    for node in candidate_nodes(view, volume) if chosen is None else [chosen]:
+        try:
+            if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
+                raise FailedPrecondition(_standby_in_the_way(view, volume))
+            require_name_free(view, name, node.id)
+            require_open(group, node)
+            if (refusal := refusal_of(node)) is None:
+                return node
+            # A node that has not answered may be able, so the obstacle of another one may not matter.
+            reasons.insert(0 if refusal.is_unknown else len(reasons), str(refusal.error()))
+        except FailedPrecondition as exc:
+            reasons.append(str(exc))
+    reason = reasons[0] if reasons else "no other node is active and ready"
+    raise FailedPrecondition(f"{hostname} is gone, and no node can take volume {name}: {reason}")
+
+
+def _standby_in_the_way(view: View, volume: Volume) -> str:
+    if any(copy.backup is None for copy in copies_of(view, volume)):
+        failover = quoted_command("pyswarm volume failover", volume_ref(view, volume))
+        return f"its standby is there: run {failover} first"
+    removal = in_quotes(removal_command(view, volume))
+    return (
+        f"an incomplete standby is there: run {removal} while its services are removed, "
+        "and restore without --replace"
+    )
+
+
+def require_name_free(view: View, name: str, node_id: str) -> None:
+    """Raises FailedPrecondition if the node has a volume of that name."""
+    if volume_id(node_id, name) in view.volumes:
+        raise FailedPrecondition(f"{view.nodes.display_name(node_id)} has a volume {name} of its own")
+
+
+def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
+    volume, node = planned.volume, planned.node
+    ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
+    if other.spec.name == volume.spec.name:
+        raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
+    directory = posixpath.dirname(kept_stem(planned.location, is_mount_point=planned.is_mount_point))
+    if posixpath.dirname(other.spec.name) != directory:
+        partner = f"a path in {directory}" if directory else "another named volume"
+        raise FailedPrecondition(f"{volume.spec.name} is swapped only with {partner}: use a backup of {ref}")
+    if other.node_id != node.id:
+        command = quoted_command("pyswarm volume move", volume_ref(view, other), view.nodes.ref_of(node.id))
+        raise FailedPrecondition(f"{ref} is on another node: run {command} first")
+    if its.standby or tasks_using(view, other):
+        raise FailedPrecondition(f"{ref} is in use or has a standby: use a backup of it")
+    if bool(own.size_bytes) != bool(its.size_bytes) or (own.size_bytes and own.file_system != its.file_system):
+        raise FailedPrecondition(f"{ref} has another file system than {volume.spec.name}: use a backup of it")
