@@ -1,1 +1,3 @@
-"""From a service to running tasks: they are created, placed, sent to nodes, and get their images."""
+"""Turns services into running tasks: creates the tasks, places them, sends them to nodes, and supplies their
+images.
+"""

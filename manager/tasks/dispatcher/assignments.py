@@ -1,8 +1,8 @@
 """Remembers what was sent to one agent, and decides what has to be sent next.
 
-The same comparison makes the first, complete set and every later change: a change is what differs between the
-store now and what was sent. A task is sent again only when what its agent acts on differs; a status that the agent
-itself reported is not echoed.
+The same comparison produces the first, complete set of assignments and every later change: a change is whatever
+differs between the store and what was sent. A task is sent again only when a field differs that its agent acts on.
+A status that the agent itself reported is not echoed.
 """
 
 from collections.abc import Callable, Iterable
@@ -37,17 +37,22 @@ def needed_files(task: Task) -> frozenset[FileKey]:
 
 
 def _has_newer_login(sent: Task, task: Task) -> bool:
-    """Whether a task that may still wait for its image was sent with other credentials."""
+    """Returns whether a task may still have to pull its image, and its registry credentials changed since it was
+    sent.
+    """
     return awaits_image(task) and sent.pull_auth != task.pull_auth
 
 
 def _shape(network: Network) -> tuple[object, ...]:
+    """Returns the fields of a network whose change makes it necessary to send the network again."""
     return (network.subnet, network.gateway, network.vni, network.mtu, network.spec)
 
 
 @dataclass
 class AssignmentSet:
-    """The state of one agent's stream: what was sent, and what may have changed since."""
+    """Tracks which tasks, networks, secrets and configs were sent to one agent, and computes the next changes to
+    send.
+    """
 
     node_id: str
     tasks: dict[str, Task] = field(default_factory=dict)
@@ -57,7 +62,7 @@ class AssignmentSet:
     #: The secrets and configs of each of the node's tasks that needs any.
     files_of: dict[str, frozenset[FileKey]] = field(default_factory=dict)
     dirty_tasks: set[str] = field(default_factory=set)
-    #: Compare everything: at the start, and when events were missed.
+    #: Whether everything has to be compared, as at the start and after events were missed.
     dirty_all: bool = True
     proxy: ProxyAssignments = field(init=False)
 
@@ -67,10 +72,10 @@ class AssignmentSet:
     def next_changes(
         self, view: View, shown: Callable[[Task], Task] = lambda task: task
     ) -> list[AssignmentChange]:
-        """Returns what to send now; it counts as sent.
+        """Returns the assignment changes to send to the agent now, and records them as sent.
 
-        What tasks need comes before them, what they needed goes after. ``shown`` returns each task as the agent is
-        to see it now.
+        Networks, secrets and configs are added before the tasks that need them, and removed after those tasks.
+        ``shown`` returns a task as the agent is to see it now.
         """
         if self.dirty_all:
             suspects: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
@@ -106,14 +111,19 @@ class AssignmentSet:
             self.files_of.pop(task_id, None)
 
     def _file_changes(self, view: View) -> tuple[list[AssignmentChange], list[AssignmentChange]]:
-        """Removes a secret as soon as no task needs it, even if a next task of its service is about to come."""
+        """Returns the secrets and configs to send to the agent and those to remove from it, and records both as
+        sent.
+
+        A file is removed as soon as no task needs it, even if the service's next task is about to come.
+        """
         needed = {key for keys in self.files_of.values() for key in keys}
         node = view.nodes.get(self.node_id)
         fills_in = node is not None and read_by(node.description) >= features.TEMPLATED_FILES
         stored = {
             (kind, id): replace(obj, deployed_digest=b"")
             for kind, id in needed
-            # An agent that knows no templates would give its task the raw template: it does not get such files.
+            # An agent that does not support templates would give its task the raw template, so it gets no such
+            # files.
             if (obj := file_content(view, kind, id)) is not None and (fills_in or obj.spec.templating is None)
         }
         updates = [AssignmentChange(*key, stored[key]) for key in sorted(stored.keys() - self.files)]
@@ -122,9 +132,10 @@ class AssignmentSet:
         return updates, removals
 
     def _network_changes(self, view: View) -> tuple[list[AssignmentChange], list[AssignmentChange]]:
-        """Keeps a network as long as any task here names it, ended or not.
+        """Returns the networks to send to the agent and those to remove from it, and records both as sent.
 
-        So the data plane is not torn down and built up again between a task's end and its replacement's start.
+        A network stays as long as any task of the node names it, ended or not. So the data plane is not torn down
+        and built up again between a task's end and its replacement's start.
         """
         needed = {attached.network_id for task in self.tasks.values() for attached in task.networks}
         node = view.nodes.get(self.node_id)
@@ -133,7 +144,7 @@ class AssignmentSet:
         for network_id in sorted(needed):
             network, sent = view.networks.get(network_id), self.networks.get(network_id)
             if network is not None and network.transport is NetworkTransport.ENCRYPTED and not encrypts:
-                continue  # an agent that was downgraded under its tasks would set it up in clear
+                continue  # an agent that was downgraded under its tasks would not encrypt it
             if network is not None and (sent is None or _shape(sent) != _shape(network)):
                 self.networks[network_id] = network
                 updates.append(AssignmentChange("network", network_id, network))

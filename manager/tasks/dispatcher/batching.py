@@ -12,7 +12,10 @@ MAX_BATCH = 100
 
 
 class BatchTrigger:
-    """``notify()`` announces something to do; ``wait()`` returns when it is time to do all of it."""
+    """Wakes a consumer for batches of work: promptly after an idle period, and at a limited rate under load.
+
+    Producers call ``notify()``. ``wait()`` returns when it is time to handle everything that was notified.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -22,16 +25,18 @@ class BatchTrigger:
         self._last_s = clock.monotonic() - BATCH_S
 
     def notify(self, *, urgent: bool = False) -> None:
-        """Notes one more thing to act on; ``urgent``: others wait for it."""
+        """Announces one more piece of work. ``urgent`` makes ``wait()`` return sooner, for work that others wait
+        for.
+        """
         self._waiting += 1
         self._urgent = self._urgent or urgent
         self._wakeup.set()
 
     async def wait(self) -> None:
-        """Returns when it is time to act.
+        """Waits until there is work, and it is time to handle the next batch.
 
-        After a quiet time that is after 10 ms, so that what comes together goes together; then once in 100 ms, and
-        sooner if something is urgent or there is much.
+        After an idle period that is 10 ms after the first notification, so that work which arrives together is
+        handled together. Later batches are 100 ms apart, or less if some work is urgent or much has piled up.
         """
         await self._wakeup.wait()
         begun_s = self._clock.monotonic()

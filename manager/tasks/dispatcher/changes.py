@@ -1,4 +1,4 @@
-"""One change of what an agent is assigned."""
+"""Defines one change of the tasks and other objects that are assigned to an agent."""
 
 from dataclasses import dataclass
 
@@ -10,7 +10,11 @@ Assigned = Task | Network | Secret | Config | ProxySettings | ProxyCertificate
 
 @dataclass(frozen=True)
 class AssignmentChange:
-    """The object ``id`` of this ``kind`` as it is now; None if the agent no longer needs it."""
+    """One change to send to an agent: a task, network or other object to add, update or remove.
+
+    ``new`` is the current state of the object with this ``kind`` and ``id``, or None if the agent no longer needs
+    it.
+    """
 
     kind: str
     id: str

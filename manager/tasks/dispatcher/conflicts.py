@@ -1,9 +1,9 @@
-"""Keeps a node with one daemon when a copy of its disk starts, as a cloned virtual machine does.
+"""Refuses a second daemon with a node's identity, as when a cloned virtual machine starts.
 
-Both have the node's key, so only one thing tells a copy from a daemon that has restarted or moved: the session
-that the node already has still answers. An agent closes its session before it asks for the next.
+The original and the clone both have the node's key. Only one thing tells a clone from a daemon that has restarted
+or moved: the node's existing session still answers. An agent closes its session before it asks for the next.
 
-Nothing is stored. A refused daemon reports itself until it is reset, so a new leader learns of it too.
+Nothing is stored. A refused daemon keeps reporting itself until it is reset, so a new leader learns of it too.
 """
 
 from collections.abc import Mapping
@@ -21,7 +21,8 @@ from pyswarm.proto.queries import PING
 
 log = get_logger("dispatcher")
 
-#: What a daemon waits whose former session died unnoticed. It is less than a node may be silent.
+#: How long the existing session has to answer. A daemon whose former session died unnoticed waits this long, so
+#: the time is shorter than a node may be silent.
 ANSWER_TIMEOUT_S = 2.0
 #: For how long a report counts: three intervals of ``daemon.membership.conflict``.
 REPORT_LASTS_S = 30.0
@@ -30,26 +31,29 @@ _MAX_CHARS = 64
 
 
 class RefusedHost(NamedTuple):
-    """A host whose daemon was refused, as it names itself."""
+    """A host that was refused as a clone of another node, with the address and hostname that it reported."""
 
     addr: str
     hostname: str
 
 
 class Conflicts:
-    """Decides on the leader who has a node, and remembers who has lately reported that it was refused."""
+    """Refuses a second daemon with a node's identity, and remembers the refused hosts that have reported
+    recently.
+    """
 
     def __init__(self, queries: QueryBroker | None, clock: Clock) -> None:
         self._queries = queries
         self._clock = clock
-        #: When each was reported, by the node's id; the latest last.
+        #: By node ID, the time at which each refused host last reported, with the latest last.
         self._reported_s: dict[str, dict[RefusedHost, float]] = {}
 
     async def require_vacant(self, node_id: str, newcomer: NodeDescription) -> None:
-        """Raises NodeConflict if the daemon that has the node's session answers.
+        """Raises NodeConflict if the daemon with the node's current session still answers, so that ``newcomer`` is
+        a clone.
 
-        An agent of an earlier release could not stand down, so it is never refused. It does not answer either, as
-        it may have taken the node from the original.
+        A newcomer of an earlier release cannot handle a refusal, so it is never refused. Such an agent does not
+        answer the check either, because it may itself have taken the node from the original.
         """
         if self._queries is None or read_by(newcomer) < features.NODE_CONFLICTS:
             return
@@ -61,13 +65,13 @@ class Conflicts:
         raise NodeConflict(f"another host is node {node_id}")
 
     def report(self, node_id: str, addr: str, hostname: str) -> None:
-        """Notes that a refused daemon is still there."""
+        """Records that a host which was refused as a clone of this node is still running."""
         host = RefusedHost(one_line(addr, _MAX_CHARS), one_line(hostname, _MAX_CHARS))
         others = [entry for entry in self._reported_s.get(node_id, {}).items() if entry[0] != host]
         self._reported_s[node_id] = dict([*others, (host, self._clock.monotonic())][-_MAX_PER_NODE:])
 
     def refused(self) -> Mapping[str, list[RefusedHost]]:
-        """The hosts that wait to be reset, by the id of the node that they are a copy of."""
+        """Returns the refused hosts that have reported recently, by the ID of the node whose clone they are."""
         since_s = self._clock.monotonic() - REPORT_LASTS_S
         found = {
             node_id: sorted(host for host, at_s in hosts.items() if at_s > since_s)

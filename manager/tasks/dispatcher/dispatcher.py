@@ -1,10 +1,10 @@
-"""The dispatcher: the calls of agents, and their sessions.
+"""The dispatcher, which answers the calls of the nodes' agents and holds their sessions.
 
-Beside it one loop follows the store and wakes streams (``routing``), one watches for silent nodes (``silence``),
-and one writes statuses (``statuses``).
+It runs four loops. ``routing`` follows the store and wakes the agents' streams, ``silence`` watches for silent
+nodes, ``statuses`` writes task statuses, and ``withdrawals`` delays the stops of tasks.
 
-It stores only what it learns of nodes and tasks. A new leader starts from the store and gives every node one grace
-period, in which agents open new sessions.
+Sessions are not stored, only what the dispatcher learns about nodes and tasks. A new leader starts from the store,
+and gives every node a grace period in which to open a new session.
 """
 
 import asyncio
@@ -64,15 +64,17 @@ from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 log = get_logger("dispatcher")
 
-#: Returns for a node: the endpoints of etcd, what the etcd it runs must be (empty: it runs none), and why it can
-#: run none.
+#: A function that returns for a node ID: etcd's endpoints, the assignment for the node's own etcd member (empty if
+#: it runs none), and why the node cannot run one.
 EtcdInfo = Callable[[str], tuple[Sequence[str], bytes, str]]
 
 
 class Dispatcher:
-    """Serves agents while ``run`` is running, that is, while this manager leads.
+    """Serves the nodes' agents on the leader: it holds their sessions, sends assignments, and takes status
+    reports.
 
-    Otherwise every call raises NotLeader.
+    It serves only while ``run`` is running, which is while this manager leads. At other times every call of an
+    agent raises NotLeader.
     """
 
     def __init__(
@@ -160,7 +162,11 @@ class Dispatcher:
     async def session(
         self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str
     ) -> AsyncGenerator[pb.SessionMessage, None]:
-        """Registers the node and tells it, now and after every change, where the managers and etcd are."""
+        """Registers the node, and yields a message with its session ID and the addresses of the managers and of
+        etcd.
+
+        Yields another message whenever the content changes, until the session ends.
+        """
         session = await self._register(caller, request, peer_host)
         sent: pb.SessionMessage | None = None
         try:
@@ -179,6 +185,9 @@ class Dispatcher:
             raise session.error
 
     async def _register(self, caller: PeerIdentity, request: pb.SessionRequest, peer_host: str) -> AgentSession:
+        """Checks and stores the node's addresses and description, and opens a session that replaces its earlier
+        session.
+        """
         self._require_active()
         node_id, underlay_addr, data_path_addr = caller.node_id, request.underlay_addr, request.data_path_addr
         public = translated_addr(peer_host, request.local_addrs)
@@ -230,17 +239,23 @@ class Dispatcher:
         return session
 
     def _leads_at(self, node_id: str, addr: str) -> bool:
-        """Whether that is the leader's own host, which is no copy whoever else has the node."""
+        """Returns whether the node is the leader, and ``addr`` is the leader's own address.
+
+        A daemon at that address is not a clone, whoever else has the node's session.
+        """
         leader = self._raft.leader
         return leader is not None and leader.node_id == node_id and leader.addr.rpartition(":")[0] == addr
 
     def refused(self, node_id: str, addr: str, hostname: str) -> None:
-        """See `Conflicts.report`."""
+        """Records that a host which was refused as a clone of this node is still running."""
         self._require_active()
         self.conflicts.report(node_id, addr, hostname)
 
     async def heartbeat(self, node_id: str, session_id: str, description: bytes) -> float:
-        """Notes that the node is alive. Returns the seconds until its next heartbeat is expected."""
+        """Notes that the node is alive, and stores its description if it sent one.
+
+        Returns the seconds until the node's next heartbeat is expected.
+        """
         session = self._require_session(node_id, session_id)
         self._heard(node_id)
         self._heartbeats.inc()
@@ -251,7 +266,10 @@ class Dispatcher:
         return self._period_s()
 
     def _storable(self, given: NodeDescription) -> NodeDescription:
-        """The description without what would raise the store's format, and so keep earlier managers out."""
+        """Returns the node's description without the fields that the store's current format does not have.
+
+        Storing these fields would raise the format, and so lock out managers of earlier releases.
+        """
         if given.shares and self._store.format < features.HOST_PATHS:
             given = replace(given, shares={})
         if self._store.format >= features.MANAGED_VOLUMES:
@@ -271,7 +289,9 @@ class Dispatcher:
         session.withheld = whole if whole != given else None
 
     async def assignments(self, node_id: str, session_id: str) -> AsyncGenerator[pb.AssignmentsMessage, None]:
-        """Yields the complete set, then changes, each numbered; ends when the session does."""
+        """Yields the node's assignments in numbered messages: first the complete set, then changes, until the
+        session ends.
+        """
         session = self._require_session(node_id, session_id)
         feed = session.open_feed(self._clock)
         try:
@@ -287,7 +307,9 @@ class Dispatcher:
             raise session.error
 
     def _next_messages(self, feed: Feed) -> Iterator[pb.AssignmentsMessage]:
-        """Yields one set of changes, in several messages if many secrets or configs make it too large for one."""
+        """Yields the next set of assignment changes for an agent, in several messages if it is too large for
+        one.
+        """
         first = feed.sequence == 0
         changes = feed.sent.next_changes(self._store.view, self._withdrawals.shown)
         if not changes and not first:
@@ -305,7 +327,10 @@ class Dispatcher:
             )
 
     def applied(self, node_id: str, session_id: str, fence: tuple[int, int], draining: Iterable[str] = ()) -> None:
-        """See `Withdrawals.applied`."""
+        """Records up to which etcd write (``fence``) the node has applied the overlay map.
+
+        ``draining`` are the tasks to which the node's proxy still has requests in flight.
+        """
         self._require_session(node_id, session_id)
         self._withdrawals.applied(node_id, fence, draining)
 
@@ -323,7 +348,11 @@ class Dispatcher:
     def _of_its_own(
         self, node_id: str, updates: Sequence[pb.TaskStatusUpdate]
     ) -> tuple[dict[str, StatusReport], PyswarmError | None]:
-        """Returns what to store, and why the first report that was refused was refused."""
+        """Decodes a node's status updates, and returns the valid reports by task ID, and the first error or None.
+
+        An update is refused if it is malformed or is about another node's task. An update about an unknown task is
+        dropped.
+        """
         tasks, now = self._store.view.tasks, timestamp(self._clock.now())
         heard: dict[str, StatusReport] = {}
         refusal: PyswarmError | None = None
@@ -341,7 +370,9 @@ class Dispatcher:
         return heard, refusal
 
     async def attach(self, node_id: str, session_id: str, request: AttachmentRequest) -> str:
-        """Attaches a user's container on the node to a network; returns the id of the task that stands for it."""
+        """Attaches a user's standalone container on the node to a network. Returns the ID of the task that
+        represents it.
+        """
         self._require_session(node_id, session_id)
         task_id = new_id()
 
@@ -365,7 +396,7 @@ class Dispatcher:
             log.warning(
                 "cannot store the final status report of a leaving node", node=node_id, reason=str(refusal)
             )
-        # This comes first, because a node that has a session or is waited for would be made ready or silent again.
+        # The session and the wait for heartbeats end first, or they would overwrite the node's new status.
         self._end(node_id, SessionInvalid(f"node {node_id} has left the swarm"))
         self._liveness.forget(node_id)
         stored = False
@@ -416,7 +447,9 @@ class Dispatcher:
         self._end(node_id, NodeRemoved(f"node {node_id} was removed from the swarm"))
 
     def _hung_up(self, session: AgentSession) -> None:
-        """Ends a session whose stream the agent closed: its process ended, or its host is long gone."""
+        """Ends a session whose stream was closed, because the agent's process has ended or its host is long
+        gone.
+        """
         if self._sessions.get(session.node_id) is not session:
             return
         del self._sessions[session.node_id]
@@ -426,12 +459,16 @@ class Dispatcher:
         self._count()
 
     def _heard(self, node_id: str) -> None:
+        """Notes a sign of life of the node, and has its state checked soon if it was suspected to be lost."""
         self._liveness.heard(node_id, self._clock.monotonic(), self._period_s())
         if (node := self._store.view.nodes.get(node_id)) is not None and node.status.is_suspect:
             self._check()
 
     async def _update_for(self, node_id: str, build: Callable[[Transaction], None], reason: str) -> None:
-        """Commits a change for which the node's heartbeats wait, so that time is not counted as its silence."""
+        """Commits a change for a node's call, without counting the commit's duration as the node's silence.
+
+        The node sends no heartbeats while it waits for the reply.
+        """
         liveness = self._liveness
         liveness.called(node_id)
         try:
@@ -468,6 +505,7 @@ class Dispatcher:
         )
 
     def _count(self) -> None:
+        """Updates the metrics of open sessions and of nodes by state."""
         self._sessions_gauge.set(len(self._sessions))
         counts = dict.fromkeys(NodeState, 0)
         if self._active:

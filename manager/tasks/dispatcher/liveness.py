@@ -1,17 +1,17 @@
 """Derives the state of each node from its heartbeats, and from probes of its host. The caller passes the time.
 
-A node that misses ``GRACE`` heartbeats is given up at once only with evidence that its host is lost. A probe is a
-TCP connection to the host, which its kernel accepts or refuses however slow its processes are:
+A probe is a TCP connection to the host, which its kernel accepts or refuses however slow its processes are. A node
+is *overdue* once it has missed ``GRACE`` heartbeats.
 
-    the host has stopped answering probes         down at once
-    it answers none: a firewall or NAT            down after ``RESTART_GRACE_S``
-    it answers                                    down after ``SLOW_GRACE_S``
-    the daemon has exited                         down after ``RESTART_GRACE_S``
-
-A leader that is behind suspects no node, and waits twice as long for one whose host answers no probes.
-
-The period grows with the number of nodes, so that the leader answers a bounded number of heartbeats per second,
-whatever the size of the cluster.
+- An overdue node whose host used to answer probes, and has stopped, is down at once.
+- A node whose host never answers probes, because of a firewall or NAT, is down after ``RESTART_GRACE_S`` of
+  silence.
+- A node whose host still answers is down after ``SLOW_GRACE_S`` of silence.
+- A node whose daemon has exited is down after ``RESTART_GRACE_S``.
+- An overdue node that is not down yet is *suspect*, and users see it as disconnected.
+- A leader that is itself behind with heartbeats suspects no node, and waits twice as long for a host that answers
+  no probes.
+- The heartbeat period grows with the number of nodes, so that the leader answers at most ``MAX_HEARTBEATS_PER_S``.
 """
 
 import math
@@ -29,24 +29,27 @@ from pyswarm.common.types import Node, NodeAvailability, NodeDescription, NodeSt
 from pyswarm.common.types.node import SUSPECT_MESSAGE
 
 GRACE = 3
-#: Time for the delays of a loaded host, on top of the periods.
+#: Extra time on top of the heartbeat periods, for the delays of a loaded host.
 JITTER_S = 0.5
 MAX_HEARTBEATS_PER_S = 200
 #: How long the leader waits for a node whose agent closed its connection, or about whose host it knows nothing.
 #: Its daemon most likely restarts: its tasks still run, and need not be moved.
 RESTART_GRACE_S = 15.0
-#: How long it waits for a silent node whose host answers. A host that is frozen for good may answer too.
+#: How long the leader waits for a silent node whose host answers probes. The wait is limited, because a host that
+#: is frozen for good may answer too.
 SLOW_GRACE_S = 30.0
 #: How long a host that was just admitted may take to report for the first time.
 ADMISSION_GRACE_S = 60.0
-#: A host on the same network answers within milliseconds; one lost packet is repeated after a second.
+#: The timeout of a probe. A host on the same network answers within milliseconds, and a lost packet is sent again
+#: after a second.
 PROBE_LIMIT_S = 1.5
 #: The time between the starts of two probes of a silent node's host.
 PROBE_INTERVAL_S = 1.0
-#: After how many periods a worker that is heard is probed again, as its firewall may have changed. A firewall may
-#: log what it drops, so a host that does not answer is probed less and less often.
+#: After how many heartbeat periods a healthy worker is probed again, because its firewall may have changed. A
+#: firewall may log what it drops, so a host that does not answer is probed less and less often, down to the second
+#: number.
 REPROBE_PERIODS, MAX_REPROBE_PERIODS = 10, 300
-#: From this many last heartbeats the leader tells whether it is behind.
+#: The number of recent heartbeats from which the leader tells whether it is behind.
 RECENT_HEARTBEATS = 8
 SILENT_MESSAGE = "heartbeat failure"
 LEFT_MESSAGE = "left the swarm"
@@ -59,43 +62,46 @@ def heartbeat_period_s(configured_s: float, nodes: int) -> float:
 
 
 def is_down_on_purpose(node: Node, *, has_data: bool) -> bool:
-    """Whether the node is down after it was drained or has left, and no slot waits for its data."""
+    """Returns whether the node is down after it was drained or has left the swarm, and no slot waits for its
+    data.
+    """
     is_planned = node.spec.availability is NodeAvailability.DRAIN or node.status.message == LEFT_MESSAGE
     return node.status.state is NodeState.DOWN and is_planned and not has_data
 
 
 class LivenessVerdict(Enum):
-    """What the leader concludes about a node."""
+    """The leader's conclusion about whether a node is alive, from its heartbeats and the probes of its host."""
 
-    #: It is not overdue.
+    #: The node's heartbeats are not overdue.
     ALIVE = auto()
-    #: It is overdue, but the leader is behind, and may just not have got to its heartbeats.
+    #: The node is not known yet, or it is overdue while the leader is behind and may not have read its heartbeats.
     UNDECIDED = auto()
-    #: It is overdue, and still has time.
+    #: The node's heartbeats are overdue, but its grace period has not ended.
     SUSPECT = auto()
-    #: Its daemon has exited, and still has time.
+    #: The node's daemon has exited, but its grace period has not ended.
     EXITED = auto()
-    #: Its time has run out.
+    #: The node's grace period has ended, so it counts as down.
     LOST = auto()
 
 
 class _Peer(msgspec.Struct):
-    """What the leader knows about one node."""
+    """The leader's record of one node's heartbeats, and of the probes of its host."""
 
-    #: When it was last heard, or the wait for it began.
+    #: When the node was last heard, or when the wait for it began.
     heard_s: float
     period_s: float
-    #: The least time that it gets without evidence.
+    #: The least time for which the node may be silent, without evidence that its host is lost.
     grace_s: float
-    #: Where a worker is probed; empty if nowhere.
+    #: The address at which a worker is probed; empty if it cannot be probed.
     host: str = ""
-    #: Whether this leader has not heard it yet.
+    #: Whether this leader has not heard from the node yet.
     is_expected: bool = False
-    #: How many of its calls wait for the leader. It sends no heartbeats meanwhile.
+    #: How many of the node's calls wait for the leader's reply. The node sends no heartbeats meanwhile.
     calls: int = 0
-    #: When it is lost whatever probes say: its daemon has exited, or it was given up.
+    #: When the node counts as lost regardless of probes. It is set once the daemon has exited, or the node was
+    #: given up.
     until_s: float | None = None
-    #: When the last probe began; whether it is under way.
+    #: When the last probe began, and whether that probe is still under way.
     probed_s: float = -math.inf
     is_probed: bool = False
     #: When its host last answered while the node was silent.
@@ -110,8 +116,12 @@ class _Peer(msgspec.Struct):
 
 
 class _Backlog:
-    """Tells whether the leader itself is behind: it was paused, most heartbeats come late, or those of all nodes
-    have stopped, which include its own host's."""
+    """Tells whether the leader itself is behind with heartbeats, so that a node's silence may be the leader's
+    fault.
+
+    The leader is behind after it was paused, while most heartbeats come late, and while the heartbeats of all
+    nodes have stopped, including those of its own host.
+    """
 
     def __init__(self) -> None:
         #: The sender of each of the last heartbeats, and whether it came late.
@@ -135,7 +145,9 @@ class _Backlog:
 
 
 class Liveness:
-    """Holds what was heard of each node and its host, and says what follows from it."""
+    """Records each node's heartbeats and the probes of its host, and decides whether the node is alive, suspect or
+    lost.
+    """
 
     def __init__(self, jitter_s: float = JITTER_S, restart_grace_s: float = RESTART_GRACE_S) -> None:
         self._jitter_s = jitter_s
@@ -144,14 +156,17 @@ class Liveness:
         self._backlog = _Backlog()
 
     def limit_s(self, period_s: float) -> float:
-        """How long a node may be silent before it is overdue."""
+        """Returns how many seconds a node may be silent before it is overdue."""
         return GRACE * period_s + self._jitter_s
 
     # --- what happens ---
 
     def expect(self, node_id: str, now_s: float, period_s: float, grace_s: float = 0.0, host: str = "") -> None:
-        """Waits for a node that has not sent anything to this leader yet: it was there under an earlier one, or
-        was just admitted."""
+        """Starts waiting for a node that has not sent anything to this leader yet.
+
+        Such a node was known to an earlier leader, or has just been admitted. ``grace_s`` can lengthen the wait,
+        and ``host`` is the address at which to probe the node.
+        """
         self._peers[node_id] = _Peer(now_s, period_s, max(grace_s, self._restart_grace_s), host, is_expected=True)
 
     def heard(self, node_id: str, now_s: float, period_s: float) -> None:
@@ -164,26 +179,32 @@ class Liveness:
         peer.until_s = None
 
     def opened(self, node_id: str, host: str) -> None:
-        """Notes a new session, and has ``host`` probed at once. The former session may have closed meanwhile."""
+        """Notes that the node has opened a session, and makes a probe of ``host`` due at once.
+
+        It also cancels the deadline that the closing of the node's former session may have set.
+        """
         if (peer := self._peers.get(node_id)) is not None:
             peer.until_s, peer.is_testable = None, peer.is_testable and host == peer.host
             peer.host, peer.probed_s, peer.reprobe_periods = host, -math.inf, 1
 
     def called(self, node_id: str) -> None:
-        """Notes that the node waits for a reply that may take long, until ``replied``."""
+        """Notes that the node waits for a reply that may take long. Its silence is not held against it until
+        ``replied``.
+        """
         if (peer := self._peers.get(node_id)) is not None:
             peer.calls += 1
 
     def replied(self, node_id: str, now_s: float) -> None:
-        """Counts the node's silence from now."""
+        """Notes that a call announced with ``called`` was answered, and counts the node's silence from now."""
         if (peer := self._peers.get(node_id)) is not None and peer.calls:
             peer.calls, peer.heard_s = peer.calls - 1, now_s
 
     def hung_up(self, node_id: str, now_s: float) -> None:
-        """Notes that a node's connection closed, as an operating system does for a process that has ended.
+        """Notes that the node's connection was closed, which suggests that its daemon has exited, and starts its
+        grace period.
 
-        This counts only while its last heartbeat is fresh: the connection of a host that is lost or slow ends,
-        too, once the sending side gives up.
+        This counts only while the node's last heartbeat is fresh, because the connection of a lost or slow host
+        also ends once the sending side gives up.
         """
         if (peer := self._peers.get(node_id)) is not None and self._is_fresh(peer, now_s):
             peer.until_s = now_s + peer.grace_s
@@ -209,11 +230,17 @@ class Liveness:
     # --- probes ---
 
     def host(self, node_id: str) -> str:
-        """Where the node is probed unless it is a manager; empty if nowhere."""
+        """Returns the address at which the node is probed if it is a worker, or an empty string if there is
+        none.
+        """
         return self._peers[node_id].host
 
     def begin_probe(self, node_id: str, now_s: float, *, is_manager: bool) -> float | None:
-        """If the node's host is to be probed now, returns for how long. Call ``end_probe`` with the result."""
+        """Marks a probe of the node's host as begun and returns its timeout in seconds, or returns None if no
+        probe is due.
+
+        Call ``end_probe`` with the result of the probe.
+        """
         peer = self._peers[node_id]
         if peer.is_probed or peer.until_s is not None or now_s < self._probe_at_s(peer, is_manager=is_manager):
             return None
@@ -221,7 +248,9 @@ class Liveness:
         return self._probe_limit_s(peer)
 
     def end_probe(self, node_id: str, now_s: float, *, is_manager: bool, answered: bool, refused: bool) -> None:
-        """Notes whether the host has answered, and whether it did so by refusing the connection."""
+        """Records the result of a probe: whether the host answered, and whether it did so by refusing the
+        connection.
+        """
         peer = self._peers.get(node_id)
         if peer is None:
             return
@@ -237,10 +266,13 @@ class Liveness:
         return min(PROBE_LIMIT_S, (GRACE - 1) * peer.period_s)
 
     def _doubted_s(self, peer: _Peer) -> float:
-        """When a probe has to begin so that its result is there before the node is overdue."""
+        """Returns when a probe of a silent node must begin, so that its result arrives before the node is
+        overdue.
+        """
         return self._overdue_s(peer) - self._probe_limit_s(peer) - self._jitter_s / 2
 
     def _probe_at_s(self, peer: _Peer, *, is_manager: bool) -> float:
+        """Returns the time at which the next probe of the node's host is due."""
         doubted_s = self._doubted_s(peer)
         if peer.probed_s >= doubted_s:
             return peer.probed_s + PROBE_INTERVAL_S
@@ -252,11 +284,11 @@ class Liveness:
     # --- what follows ---
 
     def knows(self, node_id: str) -> bool:
-        """Whether the node was heard or is expected."""
+        """Returns whether the node was heard from, or is expected to report."""
         return node_id in self._peers
 
     def verdict(self, node_id: str, now_s: float) -> LivenessVerdict:
-        """What the node's silence means by now."""
+        """Returns whether the node counts as alive, suspect, exited, lost or undecided at the time ``now_s``."""
         peer = self._peers.get(node_id)
         if peer is None:
             return LivenessVerdict.UNDECIDED
@@ -271,12 +303,15 @@ class Liveness:
         return LivenessVerdict.UNDECIDED if self._backlog.is_behind(now_s) else LivenessVerdict.SUSPECT
 
     def verdicts(self, now_s: float) -> dict[str, LivenessVerdict]:
-        """The verdict on each node that was heard or is expected."""
+        """Returns the liveness verdict of each node that was heard from or is expected, by node ID."""
         return {node_id: self.verdict(node_id, now_s) for node_id in self._peers}
 
     def there(self, now_s: float) -> Iterator[str]:
-        """Returns the nodes that are waited for before a task stops, also those without a session: their hosts go
-        on as before and may send clients to tasks."""
+        """Yields the IDs of the nodes that are neither suspect nor lost.
+
+        These nodes must take a task out of load balancing before the task stops. Nodes without a session are
+        included, because their hosts keep sending clients to tasks.
+        """
         return (
             each
             for each in self._peers
@@ -284,7 +319,9 @@ class Liveness:
         )
 
     def next_in(self, now_s: float) -> float:
-        """Returns the seconds until a verdict changes or a silent node is to be probed, unless it is heard."""
+        """Returns the seconds until the next verdict may change or a silent node's probe is due, if no node is
+        heard first.
+        """
         times = (
             at_s
             for peer in self._peers.values()
@@ -297,12 +334,16 @@ class Liveness:
         return min((at_s - now_s for at_s in times if at_s > now_s), default=math.inf)
 
     def _is_fresh(self, peer: _Peer, now_s: float) -> bool:
+        """Returns whether the node's next heartbeat is not late yet."""
         return now_s <= peer.heard_s + peer.period_s + self._jitter_s
 
     def _overdue_s(self, peer: _Peer) -> float:
         return peer.heard_s + self.limit_s(peer.period_s)
 
     def _deadline_s(self, peer: _Peer, now_s: float) -> float:
+        """Returns the time at which the node counts as lost if it stays silent, given what the probes have
+        shown.
+        """
         limit_s = self.limit_s(peer.period_s)
         grace_s = max(limit_s, peer.grace_s)
         if peer.answered_s > peer.heard_s and not peer.is_restarting:
@@ -316,11 +357,16 @@ class Liveness:
 
 
 def described(node: Node, given: NodeDescription, at: datetime, *, is_locked: bool = False) -> Node:
-    """Returns the node with the description that its agent just sent. ``is_locked``: the manager there is."""
+    """Returns the node with the description that its agent has just sent, and with the status that follows from
+    it.
+
+    ``is_locked`` says that the manager on that node is locked.
+    """
     known, given = node.description, as_reported(given, node.description, is_locked=is_locked)
     if given.engine_error and not given.engine.engine_version and known.engine.engine_version:
-        # An agent that started while its engine is away cannot tell what resources the host has. That is no reason
-        # to move its tasks. What it says about itself is news all the same.
+        # An agent that started while its engine is unreachable cannot tell what resources the host has. That is no
+        # reason to move its tasks, so the known values stay. What the agent reports about itself is still taken
+        # over.
         own = [plugin for plugin in given.engine.plugins if plugin.type == PLUGIN_TYPE]
         others = [plugin for plugin in known.engine.plugins if plugin.type != PLUGIN_TYPE]
         engine = replace(known.engine, plugins=(*others, *own))
@@ -329,10 +375,10 @@ def described(node: Node, given: NodeDescription, at: datetime, *, is_locked: bo
 
 
 def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> NodeStatus:
-    """Returns the status of a node whose agent reports: ready, but down while its engine is lost.
+    """Returns the status of a node whose agent reports: ready, or down while its Docker Engine is lost.
 
-    Its agent measures how long the engine is away, so that it does not depend on who leads. A node that was down
-    has no tasks to lose, and is ready only once its engine answers.
+    The agent measures how long the engine is unreachable, so that the result does not depend on who leads. A node
+    that was down has no tasks to lose, and becomes ready only once its engine answers.
     """
     if about.engine_lost or (about.engine_error and known.state is NodeState.DOWN):
         return known.turned(NodeState.DOWN, about.engine_error, at, engineless=True)
@@ -340,7 +386,11 @@ def status_heard(known: NodeStatus, about: NodeDescription, at: datetime) -> Nod
 
 
 def status_due(node: Node, at: datetime, verdict: LivenessVerdict, *, present: bool) -> NodeStatus | None:
-    """Returns the status to store for a node; None when the stored one is right. ``present``: it has a session."""
+    """Returns the status that a liveness verdict requires for a node, or None if the stored status is already
+    right.
+
+    ``present`` says that the node has a session.
+    """
     known = due = node.status
     if verdict is LivenessVerdict.LOST:
         due = known.turned(NodeState.DOWN, SILENT_MESSAGE, at)

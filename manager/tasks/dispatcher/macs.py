@@ -1,7 +1,8 @@
-"""The MAC addresses of tasks' containers: as planned, or as the engines really gave them. Pure.
+"""Accepts the MAC addresses that agents report for their tasks' containers. Pure.
 
-The manager plans one for each address, and the agent has the engine take it where it can. Otherwise engines from
-28 on choose one themselves; the agent reports it, and other hosts learn it with the rest of the task.
+The manager plans a MAC address for each IP address, and the agent has the engine use it where possible. Otherwise
+engines from version 28 on choose an address themselves. The agent reports that address, and other hosts learn it
+with the rest of the task.
 """
 
 from collections.abc import Mapping
@@ -15,10 +16,11 @@ from pyswarm.manager.resources.allocator.pool import mac_of, planned_for
 
 
 def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[TaskNetwork, ...]:
-    """Returns the task's networks with the MAC addresses that were reported, by network id.
+    """Returns the task's network attachments with the MAC addresses in ``macs``, which its agent reported by
+    network ID.
 
-    An address that another task has on the network is not taken: this task's host would receive what is meant for
-    the other one.
+    A MAC address that belongs to another task on the network is ignored, because this task's host would receive
+    the other task's traffic.
     """
     return tuple(
         replace(attached, mac=mac)
@@ -30,7 +32,10 @@ def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[Task
 
 
 def _is_others(view: View, task: Task, attached: TaskNetwork, mac: str) -> bool:
-    """Whether a MAC address belongs to another task, or is planned for one that may still come."""
+    """Returns whether the task must not use a MAC address, because another task has it or may get it later.
+
+    Also returns True if the network no longer exists.
+    """
     network = view.networks.get(attached.network_id)
     if network is None or mac == mac_of(attached.addr):
         return network is None

@@ -18,23 +18,31 @@ from pyswarm.manager.tasks.dispatcher.changes import AssignmentChange
 
 
 def is_proxy_host(node: Node | None) -> bool:
-    """Whether the node is sent what the proxy needs, while some service has a domain."""
+    """Returns whether the node may run the HTTPS proxy, and its release supports domains.
+
+    Only such nodes are sent the proxy's settings and certificates.
+    """
     return node is not None and may_run_proxy(node) and read_by(node.description) >= features.DOMAINS
 
 
 @dataclass
 class ProxyAssignments:
-    """What was sent on one stream, and what may have changed since."""
+    """Tracks which settings and certificates of the HTTPS proxy were sent to one agent, and computes the next
+    changes.
+    """
 
     node_id: str
     settings: ProxySettings | None = None
-    #: By name. The objects are the store's, so they take no memory for each stream.
+    #: The certificates that were sent, by domain name. The objects are the store's, so they take no extra memory
+    #: for each stream.
     certificates: dict[str, CertifiedKey] = field(default_factory=dict)
     dirty_settings: bool = True
     dirty_names: set[str] = field(default_factory=set)
 
     def next_changes(self, view: View, *, compare_all: bool) -> list[AssignmentChange]:
-        """Returns what to send now; it counts as sent."""
+        """Returns the changes of the proxy's settings and certificates to send to the agent now, and records them
+        as sent.
+        """
         changes = []
         if compare_all or self.dirty_settings:
             settings = _settings_for(view, self.node_id)

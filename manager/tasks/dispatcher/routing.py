@@ -1,4 +1,4 @@
-"""Wakes the streams of those agents that a change of the store concerns; they work out themselves what to send."""
+"""Wakes the streams of the agents that a change of the store affects. Each stream then works out what to send."""
 
 from collections.abc import Callable, Iterator, Mapping
 
@@ -13,9 +13,10 @@ from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 
 
 class Router:
-    """Follows the store and wakes ``sessions``, which are by node id.
+    """Follows the store, and wakes the streams of the agents' sessions that each change affects.
 
-    ``on_removed`` is called with the id of a node that was removed from the store.
+    ``sessions`` maps node IDs to sessions. ``on_removed`` is called with the ID of a node that was removed from
+    the store.
     """
 
     def __init__(
@@ -44,7 +45,7 @@ class Router:
                 self._route(event)
 
     def task_changed(self, node_id: str, task_id: str) -> None:
-        """Has the stream of that node's agent look at the task again."""
+        """Wakes the node's assignment stream, so that it checks whether the task has to be sent again."""
         session = self._sessions.get(node_id)
         if session is not None and session.feed is not None:
             session.feed.task_changed(task_id)
@@ -114,6 +115,8 @@ class Router:
 
 
 def _of_proxy(obj: object) -> tuple[bool, str]:
-    """What the proxy's settings depend on."""
+    """Returns the fields of a service that the HTTPS proxy's settings depend on; empty values for any other
+    object.
+    """
     endpoint = obj.endpoint if isinstance(obj, Service) else Endpoint()
     return bool(endpoint.domains), endpoint.domain_options.auth

@@ -17,17 +17,24 @@ MAX_UPDATES_PER_CALL = 1_000
 
 
 class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
-    """Every manager serves this; one that does not lead answers with the leader's address."""
+    """The gRPC service that agents call, which passes each call to the ``Dispatcher``.
+
+    Every manager serves it. A manager that does not lead answers with the leader's address.
+    """
 
     def __init__(
         self, dispatcher: Dispatcher, on_etcd: Callable[[str, str], None] = lambda _node_id, _version: None
     ) -> None:
-        """``on_etcd`` is called with a manager's node id and the version of etcd that it has."""
+        """Takes the dispatcher to call, and ``on_etcd``, which gets a manager's node ID and its version of
+        etcd.
+        """
         self._dispatcher = dispatcher
         self._on_etcd = on_etcd
 
     async def Session(self, request: pb.SessionRequest, context: Any) -> AsyncIterator[pb.SessionMessage]:
-        """Opens the node's session."""
+        """Opens the calling node's session, and streams the addresses of the managers and of etcd as they
+        change.
+        """
         async with errors_to_caller(context):
             caller = peer_identity(context)
             if request.etcd_version:
@@ -47,7 +54,9 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
     async def Assignments(
         self, request: pb.AssignmentsRequest, context: Any
     ) -> AsyncIterator[pb.AssignmentsMessage]:
-        """Sends the node what it must run."""
+        """Streams the calling node's tasks, with their networks, secrets and configs: first all of them, then
+        changes.
+        """
         async with errors_to_caller(context):
             messages = self._dispatcher.assignments(peer_identity(context).node_id, request.session_id)
             async with aclosing(messages):
@@ -62,7 +71,9 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.UpdateTaskStatusReply()
 
     async def Applied(self, request: pb.AppliedRequest, context: Any) -> Any:
-        """Notes up to which write to etcd the node's data plane is current, and which tasks it drains."""
+        """Records up to which write to etcd the calling node has applied the overlay map, and which tasks it still
+        drains.
+        """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             self._dispatcher.applied(node_id, request.session_id, (request.term, request.index), request.draining)
@@ -83,14 +94,19 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.LeaveClusterReply()
 
     async def Refused(self, request: pb.RefusedRequest, context: Any) -> Any:
-        """Notes that a second host with the node's identity waits to be reset."""
+        """Records that a host which was refused as a clone of the calling node is still running, and waits to be
+        reset.
+        """
         async with errors_to_caller(context):
             self._dispatcher.refused(peer_identity(context).node_id, request.addr, request.hostname)
             return pb.RefusedReply()
 
 
 def _counted(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskStatusUpdate]:
-    """Refuses too many updates before they are decoded: one message has room for a million empty ones."""
+    """Returns the updates unchanged, or raises InvalidArgument if there are too many.
+
+    The check comes before decoding, because one message has room for a million empty updates.
+    """
     if len(updates) > MAX_UPDATES_PER_CALL:
         raise InvalidArgument(f"at most {MAX_UPDATES_PER_CALL} statuses fit into one report")
     return updates

@@ -1,4 +1,4 @@
-"""One agent's session: the events that its streams wait for, and how they end."""
+"""The leader's state of one agent's session, and of that session's stream of assignments."""
 
 import asyncio
 
@@ -11,7 +11,7 @@ from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 
 
 class Feed:
-    """An open assignments stream: what was sent on it, and what wakes it."""
+    """The state of one agent's open stream of assignments: what was sent on it, and the trigger that wakes it."""
 
     def __init__(self, node_id: str, clock: Clock) -> None:
         self.sent = AssignmentSet(node_id)
@@ -20,28 +20,36 @@ class Feed:
         self.closed = False
 
     def task_changed(self, task_id: str) -> None:
-        """Notes that a task may have to be sent, or taken back."""
+        """Wakes the stream to check whether a task has to be sent to the agent, or removed from it."""
         self.sent.dirty_tasks.add(task_id)
         self.trigger.notify()
 
     def proxy_changed(self) -> None:
-        """Notes that the host may have to start or stop its proxy, or give it other settings."""
+        """Wakes the stream to check whether the host has to start or stop its HTTPS proxy, or gets other
+        settings.
+        """
         self.sent.proxy.dirty_settings = True
         self.trigger.notify()
 
     def certificate_changed(self, name: str) -> None:
-        """Notes that the certificate of a domain name may have to be sent, or taken back."""
+        """Wakes the stream to check whether a domain's certificate has to be sent to the agent, or removed from
+        it.
+        """
         self.sent.proxy.dirty_names.add(name)
         self.trigger.notify()
 
     def anything_changed(self) -> None:
-        """Has everything compared, because events were missed or are not about a single task."""
+        """Wakes the stream to compare all assignments, because events were missed or affect more than one task."""
         self.sent.dirty_all = True
         self.trigger.notify()
 
 
 class AgentSession:
-    """Lasts from an agent's registration until it registers again, falls silent, or the manager stops leading."""
+    """The leader's state of one agent's connection.
+
+    A session lasts from the agent's registration until the agent registers again, disconnects or falls silent, or
+    the manager stops leading.
+    """
 
     def __init__(self, node_id: str, *, is_locked: bool = False, public_addr: str = "") -> None:
         self.id = new_id()
@@ -50,7 +58,7 @@ class AgentSession:
         self.is_locked = is_locked
         #: The address of the node's router, if it is behind NAT.
         self.public_addr = public_addr
-        #: The node's description, while the store cannot take all of it.
+        #: The node's whole description, kept while the store's format cannot hold all of it; else None.
         self.withheld: NodeDescription | None = None
         #: Set when the session message may differ from the last one sent, and at the end.
         self.message_ready = asyncio.Event()
@@ -59,13 +67,15 @@ class AgentSession:
         self.error: PyswarmError | None = None
 
     def open_feed(self, clock: Clock) -> Feed:
-        """Starts a stream of assignments; an older one of this session ends."""
+        """Starts and returns a new stream of assignments, and closes this session's older stream."""
         self.close_feed(self.feed)
         self.feed = Feed(self.node_id, clock)
         return self.feed
 
     def close_feed(self, feed: Feed | None) -> None:
-        """Ends a stream of this session; nothing is kept for an agent that does not listen."""
+        """Closes a stream of assignments and wakes its sender. The session then forgets what was sent on that
+        stream.
+        """
         if feed is not None:
             feed.closed = True
             feed.trigger.notify()
@@ -73,7 +83,10 @@ class AgentSession:
                 self.feed = None
 
     def end(self, error: PyswarmError | None) -> None:
-        """Ends both streams, with ``error`` or, when the agent itself opened a newer session, without one."""
+        """Ends the session and both its streams, which raise ``error``.
+
+        ``error`` is None when the agent itself has opened a newer session.
+        """
         self.ended = True
         self.error = error
         self.message_ready.set()

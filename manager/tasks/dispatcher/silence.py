@@ -20,30 +20,36 @@ from pyswarm.manager.tasks.dispatcher.session import AgentSession
 
 log = get_logger("dispatcher")
 
-#: The longest time between two checks. A commit that failed is made good by the next one.
+#: The longest time between two checks. The next check retries a commit that has failed.
 TICK_S = 1.0
-#: The shortest, as each check looks at all nodes.
+#: The shortest time between two timed checks, because each check looks at all nodes.
 MIN_TICK_S = 0.05
-#: A tick this late means that this process was not running, rather than that the nodes were silent.
+#: The delay of a check from which this process counts as having been paused, so that the nodes' silence is not
+#: their fault.
 LATE_TICK_S = 0.5
-#: Nothing listens there on a worker, but firewalls often open it on all hosts alike.
+#: The port on which workers are probed. Nothing listens there on a worker, but firewalls often open the managers'
+#: port on all hosts.
 WORKER_PROBE_PORT = 2377
 
-#: Connects to ``ip:port``, for at most so many seconds.
+#: A function that tries to connect to ``ip:port``, with a timeout in seconds.
 HostProbe = Callable[[str, float], Awaitable[TcpProbeResult]]
 
 
 def probed_host(source: str, underlay_addr: str, local_addrs: Collection[str]) -> str:
-    """Where a worker is probed whose connection comes from ``source``: there, unless that may be a router."""
+    """Returns the address at which to probe a worker whose connection comes from ``source``.
+
+    That is ``source`` if it is one of the worker's own addresses. Otherwise it may be a NAT router's, and the
+    result is empty.
+    """
     return source if source == underlay_addr or source in local_addrs else ""
 
 
 class SilenceWatch:
-    """Compares the stored states of the nodes with what was heard, and corrects them.
+    """The loop that probes the hosts of silent nodes, and stores whether each node is ready, disconnected or down.
 
-    ``sessions`` are by node id; ``end`` is called with the id of a node that is lost; ``period_s`` returns the
-    seconds between two heartbeats; ``settled`` is called in each check. ``lost_primaries`` returns the nodes to
-    which a synchronous standby has lost its connection.
+    ``sessions`` maps node IDs to sessions. ``end`` is called with the ID of a node that is lost. ``period_s``
+    returns the seconds between two heartbeats. ``settled`` is called in each check. ``lost_primaries`` returns the
+    nodes to which a synchronous standby has lost its connection.
     """
 
     def __init__(
@@ -71,7 +77,10 @@ class SilenceWatch:
         self._changed = asyncio.Event()
 
     def take_over(self, grace_s: float) -> None:
-        """Waits for the nodes that the last leader heard, for at least ``grace_s`` unless their hosts are lost."""
+        """Starts waiting for the heartbeats of all nodes that still reported to the previous leader.
+
+        Each node gets at least ``grace_s`` seconds, unless probes show that its host is lost.
+        """
         now_s = self._clock.monotonic()
         for node in self._store.view.nodes.values():
             if node.status.is_away:
@@ -84,11 +93,11 @@ class SilenceWatch:
                 self._liveness.hung_up(node.id, now_s)
 
     def check(self) -> None:
-        """Checks soon, because there is news of a node, instead of when the next one may fall silent."""
+        """Wakes the loop to check the nodes' states now, instead of at its next timer."""
         self._changed.set()
 
     async def run(self) -> None:
-        """Checks until cancelled."""
+        """Checks the nodes' heartbeats, probes their hosts and stores their states, until it is cancelled."""
         last_s = self._clock.monotonic()
         async with asyncio.TaskGroup() as probes:
             while True:
@@ -110,6 +119,7 @@ class SilenceWatch:
                     log.warning("cannot store node states; retrying", reason=str(exc))
 
     def _give_up_lost(self, now_s: float) -> None:
+        """Ends the sessions of the nodes that are lost, and starts waiting for newly admitted nodes."""
         for node in self._store.view.nodes.values():
             if not (node.status.is_away or self._liveness.knows(node.id)):
                 # Its host may have been lost between its certificate and its first session.
@@ -146,10 +156,10 @@ class SilenceWatch:
             self.check()
 
     async def _settle_states(self, now_s: float) -> None:
-        """Stores the states that follow from what was heard.
+        """Stores the status of each node whose stored status differs from its liveness verdict.
 
-        It compares states rather than acting on moments, so that a commit that failed, or crossed a registration,
-        is made good by the next check. Silence is measured up to ``now_s``, as this process may be paused later.
+        Comparing states, instead of reacting to events, lets the next check repair a commit that failed or raced
+        with a registration. Silence is measured up to ``now_s``, because this process may be paused later.
         """
         at = timestamp(self._clock.now())
         due = [node.id for node in self._store.view.nodes.values() if self._due(node, at, now_s) is not None]

@@ -23,7 +23,7 @@ from pyswarm.manager.tasks.dispatcher.batching import BatchTrigger
 from pyswarm.manager.tasks.dispatcher.macs import networks_with
 from pyswarm.manager.tasks.orchestrator.replacement import replace_outdated
 
-#: Statuses that cannot be stored, and why.
+#: By task ID, the error for each status that cannot be stored.
 Refused = dict[str, PyswarmError]
 
 log = get_logger("dispatcher")
@@ -32,9 +32,9 @@ _HAS_CONTAINER = (TaskState.READY, TaskState.STARTING, TaskState.RUNNING, TaskSt
 
 
 class StatusReport(msgspec.Struct, frozen=True):
-    """What an agent reports of a task.
+    """An agent's report about one task: its status, and its container's MAC addresses.
 
-    ``macs`` are the MAC addresses of its container, by network id, where they are not those of the task.
+    ``macs`` maps network IDs to the MAC addresses that differ from those stored with the task.
     """
 
     status: TaskStatus
@@ -42,10 +42,12 @@ class StatusReport(msgspec.Struct, frozen=True):
 
 
 def next_status(task: Task, reported: TaskStatus, at: datetime) -> TaskStatus | None:
-    """Returns what to store of a report that came at ``at``; None when it brings nothing new.
+    """Returns the status to store for a task whose agent reported at ``at``, or None if the report brings nothing
+    new.
 
-    Observed states never go back, and a task that has ended stays as it ended. How long it ran, and was healthy,
-    is noted here by the leaders' clocks: what an update makes of a failure depends on it, whoever leads by then.
+    An observed state never goes back, and a task that has ended keeps its status. The times when the task began to
+    run, and when it ended or became unhealthy, are recorded by the leader's clock. An update judges a failure by
+    these times, whichever manager leads by then.
     """
     known = task.status
     if known.state.ended or reported.state.rank < known.state.rank:
@@ -72,9 +74,9 @@ class StatusWriter:
         self._committed: asyncio.Future[Refused] | None = None
 
     async def report(self, observed: dict[str, StatusReport]) -> None:
-        """Returns once these reports are stored, or superseded.
+        """Queues status reports by task ID, and waits until they are stored or superseded by newer reports.
 
-        Raises what the commit raised, or why one of them cannot be stored.
+        Raises the commit's error, or the reason why one of the reports cannot be stored.
         """
         if not observed:
             return
@@ -91,7 +93,7 @@ class StatusWriter:
             raise type(refused[task_id])(f"task {task_id}: {refused[task_id]}")
 
     async def run(self) -> None:
-        """Commits batches until cancelled."""
+        """Commits the queued status reports in batches, until it is cancelled."""
         while True:
             await self._trigger.wait()
             committed, self._committed = self._committed, None
@@ -109,20 +111,28 @@ class StatusWriter:
                 _settle(committed, refused)
 
     def close(self, error: PyswarmError) -> None:
-        """Answers everyone still waiting with ``error``."""
+        """Drops the queued reports, and raises ``error`` in every caller that still waits for a commit."""
         committed, self._committed = self._committed, None
         self._pending = {}
         if committed is not None:
             _settle(committed, error)
 
     async def _commit(self, batch: dict[str, StatusReport]) -> Refused:
-        """Writes all that can be written; a status that cannot be stored does not stop the others."""
+        """Writes a batch of reports to the store, and returns the errors of those that cannot be stored, by task
+        ID.
+
+        A report that cannot be stored does not stop the other reports.
+        """
         items, refused = list(batch.items()), Refused()
         for start in range(0, len(items), MAX_CHANGES):
             await self._write(items[start : start + MAX_CHANGES], refused)
         return refused
 
     async def _write(self, items: list[tuple[str, StatusReport]], refused: Refused) -> None:
+        """Writes reports in one transaction, or in halves if that is refused. Adds each report that fails alone to
+        ``refused``.
+        """
+
         def build(tx: Transaction) -> None:
             for task_id, heard in items:
                 task = tx.view.tasks.get(task_id)
@@ -150,7 +160,8 @@ class StatusWriter:
         try:
             await self._store.update(build, reason="task status")
         except (FailedPrecondition, InvalidArgument) as exc:
-            # Tasks with large specs: each change carries the whole task, and a record has a size limit.
+            # Tasks with large specs cause this, because each change carries the whole task, and a log record has a
+            # size limit.
             if len(items) == 1:
                 refused[items[0][0]] = exc
                 log.warning("cannot store a task status", task=items[0][0], reason=str(exc))

@@ -13,7 +13,10 @@ from pyswarm.manager.nodes.nat import public_addr
 
 
 def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
-    """Raises InvalidArgument unless other hosts could send to ``addr``."""
+    """Raises InvalidArgument unless ``addr`` is an IPv4 address that a single host can have.
+
+    ``kind`` names the address in the message.
+    """
     try:
         parsed = IPv4Address(addr)
     except AddressValueError as exc:
@@ -26,9 +29,10 @@ def check_underlay_addr(addr: str, kind: str = "underlay") -> None:
 
 
 def in_same_address_space(view: View, public: str) -> list[Node]:
-    """Returns the nodes whose addresses a host must not have. ``public`` is its router's, if it is behind NAT.
+    """Returns the nodes whose addresses a registering host's own address must differ from.
 
-    An encrypted swarm tells hosts apart by their keys, so those behind NAT may have any address.
+    ``public`` is the address of the host's router if the host is behind NAT, and otherwise empty. An encrypted
+    swarm tells hosts apart by their keys, so its hosts behind NAT may have any address.
     """
     if view.cluster is None or not view.cluster.spec.encrypted:
         return list(view.nodes.values())
@@ -36,10 +40,12 @@ def in_same_address_space(view: View, public: str) -> list[Node]:
 
 
 def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> None:
-    """Raises FailedPrecondition when ``addr`` is another node's, whose traffic would go astray.
+    """Raises FailedPrecondition if ``node`` claims an underlay address that another node has, whose traffic would
+    go astray.
 
-    A host that joined again without having left has the address of its earlier self, which is down. Nobody else
-    can take the address of a node that is away: the connection must come from there.
+    A host that joined again without having left has the address of its earlier node, which is down. So the address
+    of a node that no longer reports may be taken, but only if the connection comes from that address
+    (``peer_host``) or ``node`` has the address already.
     """
     for other in nodes:
         # A node that never had a session may be what a failed attempt to join left.
@@ -54,7 +60,9 @@ def check_free(nodes: Iterable[Node], node: Node, addr: str, peer_host: str) -> 
 
 
 def check_data_path_free(nodes: Iterable[Node], node_id: str, addr: str) -> None:
-    """Raises FailedPrecondition when a node wants the data-path address of another one that is up."""
+    """Raises FailedPrecondition if a node's data-path address ``addr`` is an address of another node that is
+    up.
+    """
     for other in nodes:
         is_up = other.status.state is not NodeState.UNKNOWN and not other.status.is_away
         if other.id != node_id and is_up and addr in (other.underlay_addr, other.data_path_addr):
@@ -70,8 +78,11 @@ def require_data_path_support(nodes: Iterable[Node]) -> None:
 
 
 def refuse_older_release(nodes: Iterable[Node], reads: int) -> None:
-    """Raises FailedPrecondition if a joining host, which reads formats up to ``reads``, cannot work with the
-    data-path address of one of ``nodes``."""
+    """Raises FailedPrecondition if a joining host's release is too old for a swarm in which a node uses
+    ``--data-path-addr``.
+
+    ``reads`` is the newest format that the joining host can read.
+    """
     if reads < features.DATA_PATH_ADDRS and (user := next((node for node in nodes if node.data_path_addr), None)):
         raise FailedPrecondition(
             f"node {user.display_name} uses --data-path-addr, which the release of pyswarm on "

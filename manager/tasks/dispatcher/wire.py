@@ -1,4 +1,6 @@
-"""Reads and writes the objects in the dispatcher's messages. What comes from an agent is limited and checked."""
+"""Encodes and decodes the objects in the dispatcher's messages. Everything from an agent is checked and limited in
+size.
+"""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -39,17 +41,17 @@ from pyswarm.manager.tasks.dispatcher.wireguard_keys import checked_key
 from pyswarm.proto.v1 import dispatcher_pb2 as pb
 
 MAX_DESCRIPTION_BYTES = 64 * 1024
-#: More than the texts below can take up, whatever their characters.
+#: The limit of an encoded task status. It is more than the texts below can take up, whatever their characters.
 MAX_STATUS_BYTES = 64 * 1024
-#: An agent's texts are for people; this keeps a worker from filling the store with them.
+#: The length to which an agent's messages and errors are cut, so that a worker cannot fill the store with them.
 MAX_TEXT_CHARS = 1024
 MAX_WORD_CHARS = 128
 MAX_LABELS = 256
 MAX_LABEL_CHARS = 1024
 MAX_PLUGINS = 256
 MAX_GENERIC_RESOURCES = 1024
-#: A message of assignments takes no more changes above this size. The largest object, a config, is smaller; agents
-#: accept far more.
+#: The size above which a message of assignments takes no more changes. The largest object, a config, is smaller,
+#: and agents accept far more.
 MAX_MESSAGE_BYTES = 2 * 1024 * 1024
 #: What a change takes up beside the object: kind, id, and the message's own fields.
 _CHANGE_OVERHEAD_BYTES = 64
@@ -57,7 +59,8 @@ MAX_PORT_STATUS = 1024
 #: The most names of one container on one network.
 MAX_NAMES = 64
 MAX_PORT = 65_535
-#: Hosts' clocks differ a little, and a node may have been on its own for months; all other times are wrong.
+#: How far a status's time may be ahead of or behind the leader's clock. Clocks differ a little, and a node may
+#: have been cut off for months. Any other time is wrong.
 MAX_AHEAD = timedelta(minutes=1)
 MAX_BEHIND = timedelta(days=366)
 _LISTENING = re.compile(r"(tcp|udp)/([1-9][0-9]{0,4})", re.ASCII)
@@ -79,7 +82,10 @@ def _decode(data: bytes, kind: type[T], what: str, max_bytes: int) -> T:
 
 
 def attachment_request(request: pb.AttachRequest) -> AttachmentRequest:
-    """Reads what a node asks for a user's container. Raises InvalidArgument for more than a container can have."""
+    """Decodes a node's request to attach a standalone container to a network.
+
+    Raises InvalidArgument for too many or invalid names or name servers.
+    """
     names = tuple(request.names)
     if len(names) > MAX_NAMES or len(request.nameservers) > MAX_NAMES:
         raise InvalidArgument(f"a container has at most {MAX_NAMES} names and name servers on a network")
@@ -101,7 +107,10 @@ def attachment_request(request: pb.AttachRequest) -> AttachmentRequest:
 
 
 def decode_description(data: bytes) -> NodeDescription:
-    """Reads a node's description. Raises InvalidArgument for anything else, and for what no host can be."""
+    """Decodes the description that a node sends of itself, and cuts its texts to their limits.
+
+    Raises InvalidArgument if the data is malformed, too large, or has impossible values.
+    """
     given = _decode(data, NodeDescription, "the node's description", MAX_DESCRIPTION_BYTES)
     if not is_hostname(given.hostname):
         raise InvalidArgument(f'the node\'s description has no valid host name: "{one_line(given.hostname, 64)}"')
@@ -150,7 +159,10 @@ def _volume_space(space: VolumeSpace) -> VolumeSpace:
 
 
 def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:
-    """Checks the ports that a node listens on: they prevent publishing, so each must be a port, once."""
+    """Returns the ports on which a node says it listens, without duplicates.
+
+    Raises InvalidArgument for too many ports or an invalid port. They are checked because they prevent publishing.
+    """
     if len(ports) > MAX_LISTENING:
         raise InvalidArgument(f"the node listens on {len(ports)} ports, at most {MAX_LISTENING} are reported")
     for text in ports:
@@ -161,8 +173,11 @@ def _listening(ports: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _routes(routes: tuple[HostRoute, ...]) -> tuple[HostRoute, ...]:
-    """Checks a node's routes: new networks avoid their destinations, so each must be a subnet, and none may cover
-    everything."""
+    """Returns a node's reported routes, with their device names cut to one short line.
+
+    Raises InvalidArgument for too many routes, or a destination that is not a subnet or is too wide. New networks
+    avoid these destinations, so no route may cover everything.
+    """
     if len(routes) > MAX_ROUTES:
         raise InvalidArgument(f"the node has {len(routes)} routes, at most {MAX_ROUTES} are reported")
     for route in routes:
@@ -191,10 +206,10 @@ def _plugins(plugins: tuple[PluginDescription, ...]) -> tuple[PluginDescription,
 
 
 def _generic_resources(resources: tuple[GenericResource, ...]) -> tuple[GenericResource, ...]:
-    """Checks a node's generic resources.
+    """Returns a node's reported generic resources, without duplicates.
 
-    Tasks are given them by name or number, so each must be either one thing or a number of things, and none may be
-    there twice.
+    Raises InvalidArgument if there are too many, or unless each is either a valid named resource or a valid count.
+    Tasks are given these resources by name or by number.
     """
     if len(resources) > MAX_GENERIC_RESOURCES:
         raise InvalidArgument(
@@ -211,13 +226,16 @@ def _generic_resources(resources: tuple[GenericResource, ...]) -> tuple[GenericR
 
 
 def _is_word(text: str) -> bool:
+    """Returns whether the text is a single short line, and not empty."""
     return bool(text) and one_line(text, MAX_WORD_CHARS) == text
 
 
 def decode_status(data: bytes, now: datetime) -> TaskStatus:
-    """Reads a task's status. Raises InvalidArgument for anything else, and for states that only managers may set.
+    """Decodes the status that an agent reports of a task, cuts its texts, and replaces an implausible time with
+    ``now``.
 
-    ``now`` is the manager's time.
+    Raises InvalidArgument if the data is malformed, has impossible values, or has a state that only managers may
+    set.
     """
     given = _decode(data, TaskStatus, "the status", MAX_STATUS_BYTES)
     if not TaskState.ASSIGNED.rank <= given.state.rank < TaskState.REMOVE.rank:
@@ -236,7 +254,9 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
 
 
 def observed(update: pb.TaskStatusUpdate, now: datetime) -> StatusReport:
-    """Reads an agent's report of a task. Raises InvalidArgument for what it cannot have seen."""
+    """Decodes an agent's report of a task into its status and MAC addresses. Raises InvalidArgument if either is
+    invalid.
+    """
     macs = dict(update.macs)
     for mac in macs.values():
         if not _MAC.fullmatch(mac) or int(mac[:2], 16) & 1:
@@ -271,9 +291,10 @@ def _plausible(given: datetime, now: datetime) -> datetime:
 
 
 def in_parts(changes: Sequence[AssignmentChange]) -> Iterator[tuple[list[pb.AssignmentChange], bool]]:
-    """Yields ``changes`` in order, as many to a message as fit, and whether more follow; at least one message.
+    """Encodes ``changes``, and yields them in order in parts that each fit into one message.
 
-    It encodes one message at a time, because all payloads of a node may be a great deal.
+    Each part comes with a flag that says whether more parts follow. There is always at least one part. One part is
+    encoded at a time, because a node's secrets and configs can be large in total.
     """
     part: list[pb.AssignmentChange] = []
     size = 0

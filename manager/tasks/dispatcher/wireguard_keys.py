@@ -11,17 +11,18 @@ from pyswarm.common.types import Node, NodeDescription
 
 
 def checked_key(key: str) -> str:
-    """Returns the key, which may be empty. Raises InvalidArgument for any other text."""
+    """Returns the text if it is empty or a valid WireGuard public key, and otherwise raises InvalidArgument."""
     if key and not PUBLIC_KEY.fullmatch(key):
         raise InvalidArgument(f'invalid WireGuard key "{one_line(key, 64)}": it must be 32 bytes in base64')
     return key
 
 
 def without_copied_key(nodes: Iterable[Node], node: Node, given: NodeDescription) -> NodeDescription:
-    """Returns the description that ``node`` sent, with an error in place of a key that another node has.
+    """Returns the description that ``node`` sent, with an error in place of its WireGuard key if another node has
+    that key.
 
     WireGuard tells peers apart by their keys, so both hosts would lose packets. The key stays refused after the
-    other node is removed, as that host still has the private key.
+    other node is removed, because that host still has the private key.
     """
     key, known = given.wireguard_key, node.description
     if not key or key == known.wireguard_key:

@@ -1,23 +1,22 @@
 """Delays stopping a task until every host has removed it from load balancing and DNS.
 
-Clients find a running task on every host by name, by its service's virtual IP and through published ports. So its
-agent is told to stop it only after the leader has written to etcd that it is not ready (``synced``), and every
-host that is not lost has reported that it has applied this (``applied``), or after ``TIMEOUT_S``. Until then
-the agent is shown a task that keeps running. Hosts without a session count too: after an election, and on a busy
-machine, agents reopen theirs.
+Clients find a running task on every host by name, by its service's virtual IP and through published ports. So the
+task is *held*: its agent is shown a task that keeps running, until these rules release it.
 
-A host that comes back sends clients to tasks that were replaced meanwhile, until its daemon has read the current
-state. Its report is waited for until ``RECONNECT_TIMEOUT_S``.
-
-A task is also held while some host reports it as draining, as its proxy has requests in flight to it.
-That wait ends after the task's ``drain_timeout_s``, or sooner if some proxy holds requests for its replacement.
-
-An unhealthy task is withdrawn in the same way, though the store wants it to run. Its agent reports that it is
-unhealthy, and gets the order to end it. So it ends as a failed task, and the restart policy decides about its
-replacement.
-
-Then the task gets ``LINGER_S`` more, for requests that were sent to it a moment before. Some programs end at once
-when they are told to, without answering them.
+- The leader must have written to etcd that the task is not ready (``synced``), and every host that is neither
+  suspect nor lost must have reported that it has applied this write (``applied``).
+- Hosts without a session count too, because agents reopen their sessions after an election and on a busy machine.
+- The task then gets ``LINGER_S`` more, for requests that were sent to it a moment before. Some programs exit at
+  once when they are told to, without answering these requests.
+- The wait for the hosts ends after ``TIMEOUT_S``. It ends after ``RECONNECT_TIMEOUT_S`` for a task on a host that
+  has just come back. Such a host sends clients to tasks that were replaced meanwhile, until its daemon has read
+  the current state.
+- A task is also held while some host reports it as draining, because its proxy has requests in flight to the task.
+  That wait ends after the task's ``drain_timeout_s``, or sooner if some proxy holds requests for the task's
+  replacement.
+- An unhealthy task is withdrawn in the same way, although the store wants it to run. Its agent reports that it is
+  unhealthy, and then gets the order to stop it. So it ends as a failed task, and the restart policy decides about
+  its replacement.
 """
 
 import asyncio
@@ -34,10 +33,12 @@ from pyswarm.common.types import Task, TaskState
 from pyswarm.common.types.proxy import AWAITED_MARK, URGENT_MARK
 from pyswarm.manager.resources.volume_records.mounts import holds_data
 
-#: A host whose etcd or data plane is not in order must not keep tasks from stopping for ever; one that is only
-#: busy answers within this time. Docker's swarm always waits 2 s, and asks no host.
+#: How long a task waits for all hosts to confirm its withdrawal. A host whose etcd or data plane is broken must
+#: not keep tasks from stopping forever, and a host that is only busy answers within this time. Docker's swarm
+#: always waits 2 s, and asks no host.
 TIMEOUT_S = 5.0
-#: A daemon that starts on a busy host takes its time.
+#: The timeout if the task's own host has not reported in its new session yet. A daemon takes long to start on a
+#: busy host.
 RECONNECT_TIMEOUT_S = 15.0
 LINGER_S = 0.2
 #: How often deadlines are checked while tasks are held.
@@ -45,22 +46,25 @@ TICK_S = 0.05
 #: How many writes to etcd are remembered. An agent's stream looks at a task at most 0.1 s after it was changed; no
 #: more writes come in that time.
 REMEMBERED = 64
-#: How many draining tasks of one host's report count.
+#: The most draining tasks that are taken from one host's report.
 MAX_DRAINING = 10_000
-#: How long a drain may keep held requests waiting. Proxies hold them for 30 s, and the next task needs the rest.
+#: How long a draining task may delay requests that a proxy holds for its replacement. Proxies hold requests for 30
+#: s, and the replacement needs the rest of that time.
 MAX_AWAITED_S = 20.0
-#: The same for a task with a volume, whose replacement may have to recover its data first.
+#: The limit in place of ``MAX_AWAITED_S`` for a task with a volume, whose replacement may have to recover its data
+#: first.
 MAX_AWAITED_WITH_VOLUME_S = 3.0
 _NOTHING: Fence = (0, 0)
 
 
 class _HeldTask(msgspec.Struct):
-    """A task whose agent does not know yet that it has to stop.
+    """A task that is to stop, but whose agent is not told so until clients are no longer sent to the task.
 
-    ``index`` is the store's index when the task was told to stop. ``fence`` is the write to etcd that hosts must
-    have applied; None until it is made. ``free_at_s`` is when the agent gets the order, once every host has
-    answered; ``released``: it got it. Until ``drain_until_s`` it waits for requests in flight, and while
-    proxies hold requests for its replacement, until ``awaited_until_s`` at most.
+    ``index`` is the store's index when the task was told to stop. ``fence`` identifies the write to etcd that
+    hosts must have applied, and is None until that write is made. ``until_s`` ends the wait for the hosts.
+    ``free_at_s`` is when the agent gets the order, and is set once every host has answered. ``released`` says that
+    the agent has got the order. The task waits for requests in flight until ``drain_until_s``, but only until
+    ``awaited_until_s`` while proxies hold requests for its replacement.
     """
 
     node_id: str
@@ -75,12 +79,15 @@ class _HeldTask(msgspec.Struct):
 
 
 def is_found(task: Task) -> bool:
-    """Whether clients may be sent to the task, as far as the store knows."""
+    """Returns whether clients may be sent to the task: it is running, and has an address on an overlay network."""
     return task.status.state is TaskState.RUNNING and any(attached.addr for attached in task.networks)
 
 
 def _told(task: Task) -> Task:
-    """Returns the task as its agent is to see it once no clients are sent there."""
+    """Returns the task with the desired state SHUTDOWN if it is wanted but unhealthy, and otherwise unchanged.
+
+    The task's agent sees this once no more clients are sent to the task.
+    """
     if task.is_wanted and task.status.unhealthy:
         return msgspec.structs.replace(task, desired_state=TaskState.SHUTDOWN)
     return task
@@ -92,11 +99,7 @@ def _max_awaited_s(task: Task) -> float:
 
 
 class Withdrawals:
-    """Holds tasks that are to stop, and releases them to their agents.
-
-    ``hosts`` returns the nodes whose reports are waited for; ``release`` is called with the node and the id of a
-    task that is released.
-    """
+    """Delays the order to stop a task until all hosts have taken the task out of load balancing and DNS."""
 
     def __init__(
         self,
@@ -113,24 +116,28 @@ class Withdrawals:
         self._holding = asyncio.Event()
         self._held: dict[str, _HeldTask] = {}
         self._applied: dict[str, Fence] = {}
-        #: The tasks that each host has named as draining, and at the last look all that some host has.
+        #: The IDs of the tasks that each host has reported as draining, and their union over all hosts.
         self._draining: dict[str, frozenset[str]] = {}
         self._draining_anywhere: set[str] = set()
-        #: What every host had applied at the last look.
+        #: The newest write to etcd that every host had applied at the last check.
         self._everywhere = _NOTHING
         self._synced: deque[tuple[int, Fence]] = deque(maxlen=REMEMBERED)
         self._hosts: Callable[[], Iterable[str]] = tuple
         self._release: Callable[[str, str], None] = lambda _node_id, _task_id: None
 
     def begin(self, hosts: Callable[[], Iterable[str]], release: Callable[[str, str], None]) -> None:
-        """Forgets everything, as a new leadership begins."""
+        """Resets all state at the start of a leadership, and sets the callbacks.
+
+        ``hosts`` returns the IDs of the nodes whose reports are waited for. ``release`` is called with the node's
+        ID and the task's ID when a task's agent may be told to stop it.
+        """
         self._hosts, self._release = hosts, release
         self._held, self._applied, self._everywhere = {}, {}, _NOTHING
         self._draining, self._draining_anywhere = {}, set()
         self._synced.clear()
 
     async def run(self) -> None:
-        """Releases tasks whose time is up, until cancelled."""
+        """Checks the held tasks periodically and releases those whose wait is over, until it is cancelled."""
         while True:
             await self._holding.wait()
             await self._clock.sleep(TICK_S)
@@ -139,7 +146,11 @@ class Withdrawals:
                 self._holding.clear()
 
     def shown(self, task: Task) -> Task:
-        """Returns the task as its agent is to see it now."""
+        """Returns the task as its agent is to see it now.
+
+        A task that is to stop is shown as still wanted while clients may be sent to it. The first call for such a
+        task starts that wait.
+        """
         told = _told(task)
         if told.is_wanted or not is_found(task):
             self._held.pop(task.id, None)
@@ -165,25 +176,31 @@ class Withdrawals:
         return msgspec.structs.replace(task, desired_state=wanted)
 
     def synced(self, index: int, fence: Fence) -> None:
-        """Notes that etcd has the store's state of ``index``, by the write with this fence."""
+        """Records that the write identified by ``fence`` has put the store's state at ``index`` into etcd.
+
+        Then releases the held tasks whose wait is over.
+        """
         self._synced.append((index, fence))
         for held in self._held.values():
             self._note_fence(held)
         self.check()
 
     def _note_fence(self, held: _HeldTask) -> None:
-        """Sets the fence of the first write that includes the task's end."""
+        """Records on a held task the first write to etcd that withdraws it, if that write has been made."""
         if held.fence is None:
             held.fence = next((fence for index, fence in self._synced if held.index <= index), None)
 
     def opened(self, node_id: str) -> None:
-        """Forgets what a host had applied, as it opened a new session."""
+        """Forgets which writes to etcd a host has applied. Call it when the host opens a new session."""
         self._applied.pop(node_id, None)
         self._everywhere = _NOTHING
 
     def applied(self, node_id: str, fence: Fence, draining: Iterable[str] = ()) -> None:
-        """Notes that a host has applied what was written up to ``fence``, and that its proxy still has requests in
-        flight to the tasks in ``draining``."""
+        """Records that a host has applied the writes to etcd up to ``fence``, and releases the tasks that waited
+        for that.
+
+        ``draining`` are the tasks to which the host's proxy still has requests in flight.
+        """
         self._draining[node_id] = frozenset(itertools.islice(draining, MAX_DRAINING))
         self._draining_anywhere |= self._draining[node_id]
         self._applied[node_id] = max(fence, self._applied.get(node_id, _NOTHING))
@@ -193,8 +210,7 @@ class Withdrawals:
             self.check()
 
     def check(self) -> None:
-        """Releases the tasks that can be released now. Called after news, when a host is lost, and at
-        intervals."""
+        """Releases each held task whose wait is over, so that its agent is told to stop it."""
         self._everywhere = self._oldest_applied()
         self._draining_anywhere = {task_id for host in self._hosts() for task_id in self._draining.get(host, ())}
         for task_id, held in list(self._held.items()):
@@ -203,13 +219,14 @@ class Withdrawals:
                 self._release(held.node_id, task_id)
 
     def forget(self, task_id: str) -> None:
-        """Forgets a task that is gone, or has ended."""
+        """Stops tracking the withdrawal of a task that was deleted or has ended."""
         self._held.pop(task_id, None)
 
     def _oldest_applied(self) -> Fence:
         return min((self._applied.get(host, _NOTHING) for host in self._hosts()), default=_NOTHING)
 
     def _is_draining(self, task_id: str, held: _HeldTask, now_s: float) -> bool:
+        """Returns whether the task must still wait for requests that some host's proxy has in flight to it."""
         reported = self._draining_anywhere
         if task_id + URGENT_MARK in reported:
             return False
@@ -218,6 +235,7 @@ class Withdrawals:
         return task_id in reported and now_s < min(held.drain_until_s, held.awaited_until_s)
 
     def _is_free(self, task_id: str, held: _HeldTask) -> bool:
+        """Returns whether the task's wait is over, so that its agent may be told to stop it."""
         now_s = self._clock.monotonic()
         if self._is_draining(task_id, held, now_s):
             return False

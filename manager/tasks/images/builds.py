@@ -9,12 +9,15 @@ from pyswarm.manager.tasks.images.holders import holders, is_local, is_of_projec
 
 
 def architecture_of(node: Node) -> str:
-    """The node's architecture, as images name it."""
+    """Returns the node's CPU architecture as images name it, such as ``amd64``."""
     return architecture(node.description.platform.architecture)
 
 
 def build_architecture(view: View, spec: ServiceSpec, copies: Sequence[ImageCopy]) -> str:
-    """The architecture for a service that gets the first of ``copies``; empty unless that is a Compose build."""
+    """Returns the CPU architecture that a service must run on if it uses the first of ``copies`` as its image.
+
+    Returns an empty string unless that image was built by Compose.
+    """
     first, nodes = copies[0], view.nodes.values()
     managers = {node.id for node in view.nodes.managers()}
     # Only managers build, so only their tags are believed.
@@ -28,8 +31,12 @@ def build_architecture(view: View, spec: ServiceSpec, copies: Sequence[ImageCopy
 
 
 def unmarked_builds(view: View) -> Iterator[tuple[Service, str]]:
-    """The services that got a Compose build before all managers could store that, each with its architecture.
-    One that has it, or a task, on hosts of two architectures stays as it is, so that no task loses its host."""
+    """Yields each service that runs a Compose build but has no ``build_architecture`` yet, with the architecture
+    to store.
+
+    Such a service was deployed before all managers could store that field. A service whose image or tasks are on
+    hosts of two architectures is skipped, so that no task loses its host.
+    """
     nodes = view.nodes.values()
     built, having = source_tags(nodes), holders(nodes)
     for service in view.services.values():

@@ -1,4 +1,10 @@
-"""Chooses an image when nodes have different ones of the same name. Pure."""
+"""Chooses the image for a service when nodes have different images of the same name. Pure.
+
+- A manager's image comes before a worker's image.
+- An image that was built or loaded on its host comes before a copy that the host got from the swarm.
+- Then the manager that the user talks to comes first, and then the newest image.
+- A service that runs a newer build does not go back to a leftover older build, unless its update is forced.
+"""
 
 from collections.abc import Collection, Iterable, Sequence
 
@@ -6,9 +12,12 @@ from pyswarm.common.types import ImageCopy, Task
 
 
 def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str = "") -> list[ImageCopy]:
-    """Sorts copies by how much they count. A worker cannot replace what a manager has. Among managers, those where
-    the image was made or loaded come before those that got it from the swarm, then the manager ``first``, then the
-    newest image."""
+    """Returns the nodes' copies of an image, sorted so that the copy which a service should use comes first.
+
+    Managers come before workers, so that a worker cannot replace a manager's image. Then images that were built or
+    loaded on their host come before copies from the swarm, then the image of the node ``first``, then the newest
+    image.
+    """
 
     def rank(copy: ImageCopy) -> tuple[bool, bool, bool, float, str, str]:
         is_worker = copy.node_id not in managers
@@ -18,16 +27,21 @@ def in_order(copies: Iterable[ImageCopy], managers: Collection[str], first: str 
 
 
 def is_decided(copies: Iterable[ImageCopy], managers: Collection[str], first: str) -> bool:
-    """Whether the answers of these managers are enough: ``first`` is among them, and one has an image of its own.
-    No worker's image could count then."""
+    """Returns whether the answers so far settle which image to use, so that no further node has to be waited for.
+
+    That is so if the node ``first`` is among the ``managers`` that were asked, and one of these has an image that
+    it did not get from the swarm. No worker's image could win then.
+    """
     return first in managers and any(copy.node_id in managers and not copy.from_swarm for copy in copies)
 
 
 def is_outdated(copies: Sequence[ImageCopy], key: str, managers: Collection[str], typed_at: str) -> bool:
-    """Whether the first of the sorted ``copies`` is left over from before the image ``key`` that a service runs.
+    """Returns whether the first of the sorted ``copies`` is a leftover that is older than the image ``key`` of a
+    service.
 
-    On the manager where the user types, an older release may have been loaded on purpose. That copy is outdated
-    only if the service's image was made on another manager later.
+    An image that nodes have only from the swarm always counts as a leftover. ``typed_at`` is the manager that the
+    user talks to. An older release may have been loaded there on purpose, so its copy is outdated only if the
+    service's image was made on another manager later.
     """
     first = copies[0]
     if all(copy.from_swarm for copy in copies if copy.key == first.key):
@@ -39,16 +53,20 @@ def is_outdated(copies: Sequence[ImageCopy], key: str, managers: Collection[str]
 
 
 def is_newer_than_tasks(copies: Sequence[ImageCopy], tasks: Iterable[Task]) -> bool:
-    """Whether the first of the sorted ``copies`` did not exist yet when one of the serving tasks started. This
-    tells a new build from the one that runs, for a service whose image was on no node when it was created."""
+    """Returns whether the first of the sorted ``copies`` was built after one of the serving tasks had started.
+
+    This tells a new build from the running build, for a service whose image was on no node when it was created.
+    """
     changed_s = min(copy.changed_s for copy in copies if copy.key == copies[0].key)
     starts = (task.status.running_since for task in tasks if task.is_serving)
     return any(start is not None and start.timestamp() < changed_s for start in starts)
 
 
 def difference(name: str, copies: Sequence[ImageCopy]) -> str:
-    """Says which copies are not the same as the first one, which counts; empty if all are. Those that came from
-    the swarm are replaced anyway."""
+    """Returns a text that names the hosts whose image differs from the first of ``copies``, or an empty string.
+
+    Copies that came from the swarm are ignored, because they are replaced anyway.
+    """
     others = [copy.hostname for copy in copies if copy.key != copies[0].key and not copy.from_swarm]
     have = "has" if len(others) == 1 else "have"
     return f"{', '.join(others)} {have} another image {name} than {copies[0].hostname}" if others else ""

@@ -1,4 +1,12 @@
-"""Queries nodes for an image, and pins a service's image to one content."""
+"""Searches the nodes for an image, and pins a service's image to one content, which its *key* identifies.
+
+- An image with a registry's digest needs no key.
+- A service gets a key when it is created, when its image's name changes, and when its update is forced.
+  ``choice.py`` decides whose image counts.
+- An update that names the same image again takes a new build of it, but not a leftover older build.
+- Any other update keeps the key. It may warn that the user's host has a new build.
+- No key is stored while a manager is too old to read it.
+"""
 
 import asyncio
 import math
@@ -21,10 +29,11 @@ from pyswarm.manager.tasks.images.builds import architecture_of, build_architect
 from pyswarm.manager.tasks.images.choice import difference, in_order, is_decided, is_newer_than_tasks, is_outdated
 from pyswarm.proto.queries import FIND_IMAGE, GIVE_IMAGE
 
-#: How long to wait for managers to say which format they read. Without them, services are stored as in the first
-#: release.
+#: How long to wait for all managers to say which format they read. Without their answers, services are stored
+#: without an image key, as in the first release.
 READERS_S = 0.3
-#: In a larger swarm, workers are asked only for what no manager has.
+#: The most nodes that are all asked at once. In a larger swarm, workers are asked only for an image that no
+#: manager has.
 MOST_ASKED = 50
 _STAYS = "the service keeps the build of {name} that it has, as {why}; 'pyswarm service update --force' {remedy}"
 _STAYS_ON_WORKERS = (
@@ -36,22 +45,28 @@ SETTLE_S = 1.0
 
 
 class ResolvedSpec(NamedTuple):
-    """A service's spec with the key of its image, and warnings for the user."""
+    """A service's spec with its image pinned to one content by a key, and warnings for the user."""
 
     spec: ServiceSpec
     warnings: Sequence[str] = ()
 
 
 class SearchResult(NamedTuple):
-    """The nodes' images of one name, the one that counts first. ``problem`` says why a node's image may be missing
-    among them."""
+    """The result of searching the nodes for an image name: the copies found, with the copy to use first.
+
+    ``problem`` says why a node's image may be missing from the list, and is otherwise empty.
+    """
 
     copies: list[ImageCopy]
     problem: str = ""
 
 
 class ImageCopies:
-    """Runs on the leader only; every method may raise NotLeader."""
+    """Searches the nodes for images, pins the images of services to one content, and has nodes send images to
+    managers.
+
+    It runs only on the leader, so every method may raise NotLeader.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
@@ -66,12 +81,16 @@ class ImageCopies:
         resolve: bool = False,
         may_resolve: bool = False,
     ) -> ResolvedSpec:
-        """Finds out what the image of a service means, when the service is created or may get a new image.
-        ``typed_at`` is the manager that the user talks to. With ``resolve`` the user has named the image again;
-        ``may_resolve`` says that the request does not show whether that is so."""
+        """Returns the spec of a new or updated service with its image pinned to the content that a node has, and
+        warnings.
+
+        ``present`` is the service before the update, or None if it is new. ``typed_at`` is the ID of the manager
+        that the user talks to. ``resolve`` says that the user has named the image again, so that a new build is
+        taken. ``may_resolve`` says that the request does not show whether the user did so.
+        """
         image = spec.image
         if "@" in image or not is_image_reference(image):
-            # A registry's digest says it already; an invalid name is refused later.
+            # A registry's digest pins the content already, and an invalid name is refused later.
             return ResolvedSpec(_with_key(spec, ""))
         if present is not None and not _may_be_new(spec, present.spec):
             old = present.spec.pyswarm
@@ -91,7 +110,12 @@ class ImageCopies:
         return ResolvedSpec(_with_key(spec, key, architecture), warnings)
 
     async def with_builds(self, specs: Sequence[ServiceSpec], typed_at: str) -> list[ServiceSpec]:
-        """The specs as new services would have them, if their images decide where they can run."""
+        """Returns the specs with their images pinned as for new services, so that each Compose build has its
+        architecture.
+
+        If all nodes have the same architecture, images do not affect placement, and the specs are returned
+        unchanged.
+        """
         if len(set(map(architecture_of, self._store.view.nodes.values()))) < 2:
             return list(specs)
         return [(await self.settle(spec, None, typed_at)).spec for spec in specs]
@@ -101,7 +125,10 @@ class ImageCopies:
         return build_architecture(self._store.view, spec, copies) if can_store else ""
 
     async def _with_newest_build(self, spec: ServiceSpec, service_id: str, typed_at: str) -> ResolvedSpec:
-        """Gives the spec another key if its image was built again. Otherwise no task is replaced for the image."""
+        """Returns the spec pinned to a new build of its image if a node has one, and warnings for the user.
+
+        Without a new build, the result replaces no task because of the image.
+        """
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
         if problem or not copies or copies[0].key == key:
@@ -120,7 +147,12 @@ class ImageCopies:
         return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
 
     async def _unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
-        """Warns if the user's host has a new build. Client 29 does not show whether an update names the image."""
+        """Returns a warning if the manager ``typed_at`` has another build of the image, which this update does not
+        use.
+
+        The warning is needed because version 29 of Docker's client does not show whether an update names the
+        image.
+        """
         name, key = spec.image, spec.pyswarm.image_key
         copies = await _Search(self._store, self._queries, name, SETTLE_S).ask([typed_at]) if key else []
         if not copies or copies[0].key == key or copies[0].from_swarm:
@@ -131,8 +163,11 @@ class ImageCopies:
         return {node.id for node in self._store.view.nodes.values() if node.manager_status is not None}
 
     async def everywhere(self, name: str, typed_at: str) -> SearchResult:
-        """The nodes with an image of that name. Nodes that are between two sessions are waited for until
-        ``is_decided``."""
+        """Asks the nodes for their images of this name, and returns the copies with the copy to use first.
+
+        ``typed_at`` is the ID of the manager that the user talks to. Nodes that are reconnecting are waited for
+        until the answers so far settle the choice (``is_decided``).
+        """
         search = _Search(self._store, self._queries, name, SETTLE_S)
         while True:
             managers, workers = search.listening()
@@ -145,7 +180,8 @@ class ImageCopies:
         problem = "" if copies else search.incomplete()
         managers += [node.id for node in self._queries.awaited(set(managers)) if node.id == typed_at]
         if typed_at in managers and not search.has_answered(typed_at):
-            # A new build is mostly there, and an engine is slow while it builds. So it gets the full timeout.
+            # A new build is usually on the user's manager, and an engine is slow while it builds. So that manager
+            # gets the full timeout.
             again = _Search(self._store, self._queries, name)
             copies += await again.ask([typed_at])
             if not again.has_answered(typed_at):
@@ -153,6 +189,7 @@ class ImageCopies:
         return SearchResult(in_order(copies, managers, typed_at), problem)
 
     async def _can_be_stored(self) -> bool:
+        """Returns whether all managers are known to support image keys in services."""
         try:
             async with asyncio.timeout(READERS_S):
                 await self._store.require_readers(features.REMEMBERED_IMAGES)
@@ -161,11 +198,14 @@ class ImageCopies:
         return True
 
     async def find(self, name: str, key: str) -> list[ImageCopy]:
-        """The nodes with an image of that name, those to take it from first at the beginning. Workers are only
-        asked for the image with a certain ``key`` that no manager has. If it has lost its name everywhere, as
-        another one was built, all are asked for it by its key. If none has it, the search waits for nodes that
-        it would ask and that are between two sessions. Raises Unavailable while such a node may still
-        answer, and NotFound if all copies are incomplete."""
+        """Returns the nodes' copies of an image, with the best source for a transfer first.
+
+        Managers are asked first. Workers are asked only if a ``key`` is given and no manager has that content. If
+        the content has lost its name everywhere, because another image was built, all nodes are asked by key. If
+        no node has it, the search waits for relevant nodes that are reconnecting.
+
+        Raises Unavailable while such a node may still answer, and NotFound if all copies are incomplete.
+        """
         search = _Search(self._store, self._queries, name)
         while True:
             managers, workers = search.listening()
@@ -187,7 +227,7 @@ class ImageCopies:
         return in_order(copies, managers)
 
     async def give(self, node_id: str, manager_id: str, order_id: str, name: str, key: str) -> None:
-        """Has a node send an image to a manager. Raises its error, or Unavailable."""
+        """Tells a node to send an image to a manager. Raises the node's error, or Unavailable."""
         manager = self._store.view.nodes.find(manager_id)
         if manager.manager_status is None:
             raise Unavailable(f"the address of the manager {manager_id} is not known yet; try again")
@@ -196,7 +236,9 @@ class ImageCopies:
 
 
 class _Search:
-    """One search for the images of a name. A node that has answered a question does not get it again."""
+    """One search of the nodes for an image name. It caches the answers, so a node that has answered is not asked
+    again.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker, name: str, at_most_s: float = math.inf) -> None:
         self._store = store
@@ -208,8 +250,9 @@ class _Search:
         self._listeners: set[str] = set()
 
     def listening(self) -> tuple[list[str], list[str]]:
-        """The managers and the workers that can be asked now."""
-        # A node that was removed listens until its connection ends. It is not asked, and is no newcomer either.
+        """Returns the IDs of the managers and the IDs of the workers that can be queried now."""
+        # A removed node stays connected for a while. It is not asked, but it must not count as a node that has
+        # come back.
         self._listeners = set(self._queries.listening())
         nodes = self._store.view.nodes
         found = [node for node_id in self._listeners if (node := nodes.get(node_id)) is not None]
@@ -217,19 +260,27 @@ class _Search:
         return managers, [node.id for node in found if node.manager_status is None]
 
     async def more_listen(self, *, managers_only: bool = False) -> bool:
-        """Waits for a node that has come back since ``listening``. Returns False once none is expected to."""
+        """Waits until another node can be queried than at the last call of ``listening``, and returns True.
+
+        Returns False once no such node is expected to connect.
+        """
         nodes = self._store.view.nodes.values()
         left_out = {node.id for node in nodes if node.manager_status is None} if managers_only else set()
         return await self._queries.more_listen(self._listeners | left_out)
 
     def awaited(self, key: str) -> list[str]:
-        """The names of the nodes that have not answered, and still may. Without a ``key``, only managers count."""
+        """Returns the names of the nodes that have not answered yet, but still may. Without a ``key``, only
+        managers count.
+        """
         nodes = self._queries.awaited(self._answers[key].keys())
         wanted = (node for node in nodes if node.manager_status is not None or key)
         return sorted(node.display_name for node in wanted)
 
     async def ask(self, node_ids: Sequence[str], key: str = "") -> list[ImageCopy]:
-        """What these nodes have. Those that do not answer, or have an older release, count as having nothing."""
+        """Asks these nodes for the image, by ``key`` if one is given, and returns the copies that they have.
+
+        A node that does not answer, or has an older release, counts as having no copy.
+        """
         known = self._answers[key]
         unasked = [node_id for node_id in node_ids if node_id not in known]
         if unasked:
@@ -244,11 +295,13 @@ class _Search:
         return [copy for node_id in node_ids if (copy := known.get(node_id)) is not None and copy.key]
 
     def has_answered(self, node_id: str) -> bool:
-        """Whether a node has said what it has under the name."""
+        """Returns whether the node has answered the query for the image's name."""
         return node_id in self._answers[""]
 
     def incomplete(self) -> str:
-        """Says which nodes have only parts of the image, and what to do; empty if none."""
+        """Returns a message that names the hosts with only parts of the image and says what to do; empty if there
+        are none.
+        """
         hosts = sorted(copy.hostname for copy in self._answers[""].values() if copy and copy.is_incomplete)
         if not hosts:
             return ""
@@ -259,6 +312,7 @@ class _Search:
 
 
 def _copies(replies: Mapping[str, ImageCopy], nodes: Table[Node]) -> Iterable[ImageCopy]:
+    """Yields the valid replies as copies with their node's ID and name, leaving out unknown nodes."""
     for node_id, copy in replies.items():
         node = nodes.get(node_id)
         if node is not None and (is_key(copy.key) or (copy.is_incomplete and not copy.key)):
@@ -271,12 +325,20 @@ def _with_key(spec: ServiceSpec, key: str, architecture: str = "", *, rebuilt: b
 
 
 def _may_be_new(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Whether the service may get another image: an update that is forced takes a new one of the same name."""
+    """Returns whether an update changes the image's name or is forced, so that the image has to be looked up
+    again.
+
+    A forced update takes a new image of the same name.
+    """
     old, new = present.task_template, spec.task_template
     return (new.container_spec.image, new.force_update) != (old.container_spec.image, old.force_update)
 
 
 def _differences(name: str, copies: Sequence[ImageCopy], architecture: str) -> list[str]:
-    """Other images of the name do not matter to a Compose build."""
+    """Returns a warning if the nodes have different images of this name, and otherwise an empty list.
+
+    A Compose build, which has an ``architecture``, gets no warning, because other images of the name do not affect
+    it.
+    """
     said = "" if architecture else difference(name, copies)
     return [f"{said}; the service runs that of {copies[0].hostname}, unless a registry has it"] if said else []

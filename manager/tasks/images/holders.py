@@ -1,4 +1,4 @@
-"""Which nodes have the images that no registry is known to have. Pure."""
+"""Tells which images of services are not from a registry, and which nodes have them. Pure."""
 
 from collections.abc import Iterable
 
@@ -7,24 +7,26 @@ from pyswarm.common.types import Node, ServiceSpec
 
 
 def is_local(spec: ServiceSpec) -> bool:
-    """Whether the service's image came from a node, and not from a registry."""
+    """Returns whether the service's image came from a node, and not from a registry."""
     return bool(spec.pyswarm.image_key) and "@" not in spec.image
 
 
 def is_of_project(spec: ServiceSpec) -> bool:
-    """Whether ``compose up`` or ``compose run`` has made the service."""
+    """Returns whether ``compose up`` or ``compose run`` has created the service."""
     return PROJECT_LABEL in spec.labels or ONE_OFF_LABEL in spec.labels
 
 
 def needs_reserve(spec: ServiceSpec) -> bool:
-    """Whether a manager keeps a copy of the service's image from a registry, for a failover."""
+    """Returns whether a manager should keep a spare copy of the service's registry image, for a failover.
+
+    That is so for the services of Compose projects whose image has a digest, except one-off and global services.
+    """
     is_lasting = PROJECT_LABEL in spec.labels and ONE_OFF_LABEL not in spec.labels
     return is_lasting and "@" in spec.image and not spec.mode.is_global
 
 
 def holders(nodes: Iterable[Node]) -> dict[str, frozenset[str]]:
-    """The ids of the nodes that have an image, also of those that are down, by its key. A key is absent until a
-    node has reported it."""
+    """Returns, by image key, the IDs of the nodes that have reported the image, including nodes that are down."""
     found: dict[str, set[str]] = {}
     for node in nodes:
         for image in node.images:
@@ -33,5 +35,5 @@ def holders(nodes: Iterable[Node]) -> dict[str, frozenset[str]]:
 
 
 def source_tags(nodes: Iterable[Node]) -> dict[str, tuple[str, ...]]:
-    """The tags that say what each image was built from, by its key."""
+    """Returns, by image key, the tags that say from which sources Compose has built each image."""
     return {image.key: image.source_tags for node in nodes for image in node.images if image.source_tags}

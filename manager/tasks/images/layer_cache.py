@@ -1,7 +1,7 @@
 """The on-disk cache of the image layers that this manager relays.
 
-They are copies of what nodes have. So nothing is lost when they go: after a while without use, when others need
-the room, and when the manager starts again.
+The layers are copies of what nodes have, so removing them loses nothing. They are removed after a while without
+use, when other layers need the room, and when the manager restarts.
 """
 
 import asyncio
@@ -23,7 +23,11 @@ PIECE_BYTES = 512 * 1024
 
 
 class LayerCacheLimits(msgspec.Struct, frozen=True):
-    """The managers' log is on the same disk, and must never lack room there."""
+    """The limits of the layer cache: its size, the disk space that it leaves free, and how long unused layers
+    stay.
+
+    The managers' Raft log is on the same disk, and must never run out of space.
+    """
 
     most_bytes: int = 20 * 1024**3
     free_bytes: int = 2 * 1024**3
@@ -32,7 +36,7 @@ class LayerCacheLimits(msgspec.Struct, frozen=True):
 
 
 class CachedImage(msgspec.Struct, frozen=True):
-    """An image whose layers are all here. ``giver`` is the host that it came from."""
+    """An image whose layers are all in the layer cache. ``giver`` is the name of the host that sent it."""
 
     key: str
     configuration: bytes
@@ -48,20 +52,22 @@ class _Layer:
 
 @dataclass(eq=False)
 class NewLayer:
-    """A layer that is being written."""
+    """An image layer that is being written to the cache, with its size and its checksum so far."""
 
     file: IO[bytes]
     size: int = 0
     digest: Any = field(default_factory=hashlib.sha256)
 
     def put(self, data: bytes) -> None:
-        """Adds data. Raises OSError. Blocks."""
+        """Appends data to the layer's file, and updates its size and checksum. It blocks, and may raise
+        OSError.
+        """
         self.digest.update(data)
         self.size += self.file.write(data)
 
 
 class LayerCache:
-    """The layers in ``folder``, by digest, and the images that consist of them, by key."""
+    """A disk cache in ``folder`` of image layers by digest, with an index of the complete images by key."""
 
     def __init__(self, folder: Path, clock: Clock, limits: LayerCacheLimits | None = None) -> None:
         self._folder = folder
@@ -72,12 +78,14 @@ class LayerCache:
         self._new: list[NewLayer] = []
 
     def clear(self) -> None:
-        """Removes what an earlier process left."""
+        """Empties the cache, including the files that an earlier process left."""
         shutil.rmtree(self._folder, ignore_errors=True)
         self._layers, self._images = {}, {}
 
     def image(self, key: str) -> CachedImage | None:
-        """The image with this key, if all of it is here. It then stays for a while."""
+        """Returns the image with this key if all its layers are cached, and otherwise None. Marks the layers as
+        just used.
+        """
         image = self._images.get(key)
         if image is None or self.lacking(image.layers):
             return None
@@ -87,22 +95,26 @@ class LayerCache:
         return image
 
     def size(self, digest: str) -> int:
-        """The bytes of a layer that is here."""
+        """Returns the size in bytes of a cached layer."""
         return self._layers[digest].size
 
     def lacking(self, layers: Collection[str]) -> list[str]:
-        """Those of the layers that are not here."""
+        """Returns the digests among ``layers`` that are not in the cache, without duplicates."""
         return [digest for digest in dict.fromkeys(layers) if digest not in self._layers]
 
     def put(self, image: CachedImage) -> None:
-        """Adds an image whose layers were added before."""
+        """Adds an image to the cache's index. Its layers must have been added before."""
         self._images[image.key] = image
 
     # --- writing ---
 
     @asynccontextmanager
     async def adding(self, digest: str) -> AsyncGenerator[NewLayer, None]:
-        """A new layer, to be filled by ``write``. Raises InvalidArgument at the end if it has another digest."""
+        """Opens a new layer to be filled with ``write``, and adds it to the cache when the ``with`` block ends.
+
+        Raises InvalidArgument at the end if the content does not match ``digest``, and FailedPrecondition for a
+        disk error.
+        """
         path = self._path(digest)
         aside = path.with_name(f"new-{new_id()}")
         try:
@@ -127,8 +139,10 @@ class LayerCache:
             aside.unlink(missing_ok=True)
 
     async def write(self, layer: NewLayer, data: bytes, needed: Collection[str]) -> None:
-        """Adds data to a new layer. Other layers go to make room, but for those that are ``needed``. Raises
-        FailedPrecondition if that is not enough."""
+        """Appends data to a new layer, first evicting the least recently used layers if space is short.
+
+        The ``needed`` layers are not evicted. Raises FailedPrecondition if there is still no room.
+        """
         self._make_room(len(data), needed)
         try:
             await asyncio.to_thread(layer.put, data)
@@ -151,7 +165,11 @@ class LayerCache:
     # --- reading ---
 
     async def read(self, key: str, digest: str, offset: int) -> AsyncGenerator[bytes, None]:
-        """A layer of an image, from ``offset`` on. It goes on if the layer is removed meanwhile."""
+        """Yields the bytes of one layer of the image ``key`` in pieces, from ``offset`` on.
+
+        Reading continues even if the layer is evicted meanwhile. Raises NotFound if the image or the layer is not
+        cached.
+        """
         image = self.image(key)
         if image is None or digest not in image.layers:
             raise NotFound("this manager does not have the layer any more")
@@ -166,7 +184,11 @@ class LayerCache:
 
     @contextmanager
     def linked(self, names: Mapping[str, str]) -> Iterator[Path]:
-        """A temporary directory that has layers under the given ``names``, even if the cache removes them."""
+        """Provides a temporary directory with hard links to cached layers, which stay even if the cache evicts the
+        layers.
+
+        ``names`` maps each layer's digest to its file name.
+        """
         directory = self._folder / f"linked-{new_id()}"
         try:
             directory.mkdir(mode=0o700, parents=True)
@@ -185,13 +207,13 @@ class LayerCache:
     # --- removing ---
 
     async def run(self) -> None:
-        """Removes what was not used for a while, until cancelled."""
+        """Periodically removes the layers that were not used for a while, until it is cancelled."""
         while True:
             await self._clock.sleep(self._limits.unused_s / 10)
             self.tidy()
 
     def tidy(self) -> None:
-        """Removes what was not used for a while."""
+        """Removes the layers that were not used for ``unused_s``, and the images that need them."""
         until_s = self._clock.monotonic() - self._limits.unused_s
         for digest in [digest for digest, layer in self._layers.items() if layer.used_s <= until_s]:
             self._remove(digest)

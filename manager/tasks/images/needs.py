@@ -1,4 +1,6 @@
-"""Which images must stay on their hosts, because a service needs them and no registry is sure to give them."""
+"""Decides which images must stay on their hosts, because a service needs them and no registry is sure to have
+them.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -22,8 +24,10 @@ LIST_TIMEOUT_S = 20.0
 
 
 def needs_in(view: View, now: datetime) -> Iterator[NeededImage]:
-    """The images without a registry's digest that services have, or would go back to if their update failed or
-    their project was rolled back."""
+    """Yields the images without a registry's digest that services use, or would need for a rollback.
+
+    That includes the rollback of an update that may still fail, and the rollback of a Compose project.
+    """
     for service in view.services.values():
         specs = [service.spec]
         tasks = view.tasks.by_service(service.id)
@@ -32,14 +36,17 @@ def needs_in(view: View, now: datetime) -> Iterator[NeededImage]:
         for spec in specs:
             if "@" not in spec.image:
                 yield NeededImage(service.spec.name, with_tag(spec.image), spec.pyswarm.image_key)
-    # By the key alone, as the name may be that of a later build.
+    # These images are identified by key alone, because the name may now belong to a later build.
     yield from (
         NeededImage(spec.name, "", spec.pyswarm.image_key) for spec in filter(is_local, protected_specs(view))
     )
 
 
 def reserves_in(view: View) -> Iterator[NeededImage]:
-    """The registries' images of which managers keep a copy. One that was pruned would be pulled again."""
+    """Yields the registry images of which managers keep a spare copy for a failover.
+
+    Pruning such a copy would be pointless, because it would be pulled again.
+    """
     for spec in filter(
         needs_reserve, (*(service.spec for service in view.services.values()), *protected_specs(view))
     ):
@@ -47,7 +54,10 @@ def reserves_in(view: View) -> Iterator[NeededImage]:
 
 
 class ImageNeeds:
-    """Answers nodes that are about to remove images. ``list_images`` returns the images of all nodes."""
+    """Tells nodes that are about to remove images which of these images a service still needs.
+
+    ``list_images`` returns the images of all nodes.
+    """
 
     def __init__(
         self, store: Store, list_images: Callable[[], Awaitable[Sequence[ImageInfo]]], clock: Clock
@@ -59,7 +69,8 @@ class ImageNeeds:
         self._removing: dict[tuple[str, str], float] = {}
 
     def needed(self, images: Sequence[ImageInfo]) -> dict[str, str]:
-        """For the id of each image that a prune has to spare, a service that needs it.
+        """Returns the ID of each of the ``images`` that a prune must spare, mapped to the name of a service that
+        needs it.
 
         Every copy is spared, because hosts often prune at the same time and any of them may fail.
         """
@@ -67,7 +78,12 @@ class ImageNeeds:
         return spared(images, [*needs_in(view, timestamp(self._clock.now())), *reserves_in(view)])
 
     async def last_copy_of(self, node_id: str, image: ImageInfo) -> str:
-        """The service for which this node has the last copy; empty if the node may remove the image."""
+        """Returns the name of a service that needs the image if this node has its last copy, and otherwise an
+        empty string.
+
+        An empty result allows the node to remove the image. Its copy then no longer counts for other nodes'
+        requests for ``REMOVING_S``.
+        """
         view = self._store.view
         managers = {node.id for node in view.nodes.managers()}
 

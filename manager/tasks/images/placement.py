@@ -1,4 +1,13 @@
-"""Decides which nodes get a copy of an image, and which images a node may remove. Pure."""
+"""Decides which nodes get a copy of an image, and which images a node may remove. Pure.
+
+- The node of a volume's standby gets the images of the services that would fail over to it.
+- An image that no registry has is kept on ``COPIES`` nodes. A standby's copy counts.
+- A manager keeps a spare copy of a Compose project's registry image, so that the image survives the loss of any
+  host with a task.
+- Such a second or spare copy goes to a node of a suitable architecture. The preferred nodes have a task of the
+  service, meet its constraints, are active, and have an earlier build, in that order.
+- A node may remove an image only if a newer image has superseded it, and nothing needs it.
+"""
 
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -19,7 +28,9 @@ COPIES = 2
 
 
 class Demand(NamedTuple):
-    """A service's image, with the nodes that have its tasks and its standbys."""
+    """A service's need for an image: the image, and the IDs of the nodes with the service's tasks and volume
+    standbys.
+    """
 
     image: WantedImage
     spec: ServiceSpec
@@ -28,9 +39,12 @@ class Demand(NamedTuple):
 
 
 class CopyPlan(NamedTuple):
-    """``orders`` are by node id. ``arrivals`` has the copies that are on their way, these among them, and the
-    failures that leave a copy missing. ``background`` has the same for managers' copies of registries' images,
-    for which no user waits."""
+    """The images that nodes should fetch, and the state of the transfers.
+
+    ``orders`` has the images to fetch, by node ID. ``arrivals`` has the copies that are on their way, including
+    the newly ordered, and the failures that leave a copy missing. ``background`` has the same for managers' spare
+    copies of registry images, for which no user waits.
+    """
 
     orders: dict[str, list[WantedImage]]
     arrivals: list[ImageArrival]
@@ -38,22 +52,26 @@ class CopyPlan(NamedTuple):
 
 
 def reference(name: str) -> str:
-    """How an engine lists an image of this name: with a digest it has no tag."""
+    """Returns an image's name as an engine lists it: ``repository@digest`` if it has a digest, else
+    ``repository:tag``.
+    """
     return f"{repository_of(name)}@{name.partition('@')[2]}" if "@" in name else with_tag(name)
 
 
 def identifiers(image: ImageInfo) -> set[str]:
-    """The key and the references by which a service may ask for an image."""
+    """Returns everything by which a service may refer to the image: its content key, its names and its digests."""
     return {image.key, *image.names, *image.digests} - {""}
 
 
 def needed_as(name: str, key: str) -> set[str]:
-    """The ``identifiers`` of a service's image."""
+    """Returns the identifiers to look for among nodes' images: the ``key`` if there is one, else the forms of the
+    name.
+    """
     return {key} if key else {reference(name), name_in_store(name)}
 
 
 def removable(inventory: ImageInventory, needed: set[str]) -> list[str]:
-    """The ids of a node's superseded images that have none of the ``needed`` identifiers."""
+    """Returns the IDs of a node's superseded images that have none of the ``needed`` identifiers."""
     old = set(inventory.superseded)
     return [image.id for image in inventory.images if image.id in old and needed.isdisjoint(identifiers(image))]
 
@@ -64,7 +82,11 @@ def records(
     keys: Collection[str],
     known_tags: Mapping[str, tuple[str, ...]],
 ) -> dict[str, tuple[NodeImage, ...]]:
-    """``Node.images`` for the nodes that have answered. Only managers build, so only their tags are believed."""
+    """Returns the value to store as ``Node.images`` for each node that has sent its inventory, by node ID.
+
+    Only images with one of the ``keys`` are recorded. Their source tags come from ``known_tags`` and from the
+    managers' inventories, because only managers build.
+    """
     tags = dict(known_tags)
     for node_id in sorted(inventories):
         if nodes[node_id].manager_status is not None:
@@ -81,8 +103,11 @@ def records(
 def missing_keys(
     keys: Collection[str], before: Collection[str], nodes: Mapping[str, Node], answered: Collection[str]
 ) -> frozenset[str]:
-    """Those of the ``keys`` that no node has on record. While a node that is up has not ``answered``, only those
-    that were missing ``before``."""
+    """Returns the image ``keys`` that no node is recorded to have.
+
+    While a ready node is not among those that have ``answered``, a key counts only if it was already missing
+    ``before``.
+    """
     is_certain = all(node.id in answered for node in nodes.values() if node.status.state is NodeState.READY)
     unheld = frozenset(keys) - holders(nodes.values()).keys()
     return unheld if is_certain else unheld.intersection(before)
@@ -91,11 +116,14 @@ def missing_keys(
 def plan_copies(
     demands: Iterable[Demand], nodes: Mapping[str, Node], inventories: Mapping[str, ImageInventory]
 ) -> CopyPlan:
-    """What the nodes that have answered should get. Copies that are on their way count, so a second call orders
-    nothing more."""
+    """Returns the plan of which images the nodes with an inventory should fetch, so that each demand has enough
+    copies.
+
+    Copies that are on their way count, so a second call orders nothing more.
+    """
     planner = _Planner(nodes, inventories)
     demands = list(demands)
-    # A standby's copy is the second one, too.
+    # Standbys come first, because a standby's copy also serves as the second copy.
     for demand in demands:
         planner.supply_standbys(demand)
     for demand in demands:
@@ -110,6 +138,8 @@ def plan_copies(
 
 
 class _Planner:
+    """Collects the orders of ``plan_copies``, from an index of which nodes have or are fetching each image."""
+
     def __init__(self, nodes: Mapping[str, Node], inventories: Mapping[str, ImageInventory]) -> None:
         self._nodes = nodes
         self._inventories = inventories
@@ -134,6 +164,7 @@ class _Planner:
                     self._holders.setdefault(recorded.key, set()).add(node.id)
 
     def supply_standbys(self, demand: Demand) -> None:
+        """Orders the image for each node with a standby of the service's volumes that lacks it and can get it."""
         image = demand.image
         having = self._having(image)
         for node_id in sorted(set(demand.standby_nodes) - having):
@@ -141,13 +172,19 @@ class _Planner:
                 self._want(node_id, image)
 
     def add_copies(self, demand: Demand) -> None:
+        """Orders one more copy of the image if some node has it, but fewer than ``COPIES`` nodes do."""
         having = self._having(demand.image)
         if 0 < len(having) < COPIES:
             self._want_one(demand.image, self._candidates(demand, having))
 
     def add_reserve(self, demand: Demand) -> None:
-        """Only managers pass on an image with a digest. So whichever host of a task is lost, a manager must have
-        it. Until some node has it, its size is unknown and tasks need the bandwidth."""
+        """Orders a spare copy of a registry image for a manager without a task of the service, unless enough
+        copies exist.
+
+        Only managers pass on an image with a digest, so a manager must still have it whichever host of a task is
+        lost. Nothing is ordered until some node has the image, because its size is unknown until then, and tasks
+        need the bandwidth.
+        """
         having = self._having(demand.image)
         managers = {node.id for node in self._nodes.values() if node.manager_status is not None}
         kept = having & managers
@@ -158,7 +195,11 @@ class _Planner:
         self._want_one(demand.image, [node_id for node_id in candidates if node_id not in demand.task_nodes])
 
     def _want_one(self, image: WantedImage, candidates: Sequence[str]) -> None:
-        """Gives the image to the first candidate on which it has not failed, unless it is on its way to one."""
+        """Orders the image for the first candidate on which it has not failed, unless it is already on its way to
+        a candidate.
+
+        If it has failed on all candidates, these failures are reported in the plan instead.
+        """
         states = {node_id: each.state for node_id, each in self._arrivals.get(image.key or image.name, {}).items()}
         coming = [node_id for node_id in candidates if states.get(node_id) == COMING]
         untried = [node_id for node_id in candidates if states.get(node_id) != FAILED]
@@ -169,7 +210,7 @@ class _Planner:
         return set[str]().union(*(self._holders.get(each, ()) for each in needed_as(image.name, image.key)))
 
     def _candidates(self, demand: Demand, having: set[str]) -> Sequence[str]:
-        """The nodes that can take a copy, the best first."""
+        """Returns the IDs of the nodes that lack the image and have an architecture to run it, the best first."""
         built_for = demand.spec.pyswarm.build_architecture
         architectures = {built_for} if built_for else {architecture_of(self._nodes[node_id]) for node_id in having}
         rules = constraints.readable(demand.spec.task_template.placement.constraints)
@@ -190,6 +231,9 @@ class _Planner:
         return [node.id for node in sorted(able, key=rank)]
 
     def _want(self, node_id: str, image: WantedImage) -> None:
+        """Orders the image for the node unless a transfer is under way or has failed, and reports that transfer in
+        the plan.
+        """
         arrivals = self._arrivals.setdefault(image.key or image.name, {})
         if node_id not in arrivals:
             arrivals[node_id] = ImageArrival(state=COMING)

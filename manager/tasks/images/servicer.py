@@ -21,15 +21,19 @@ from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import images_pb2 as pb
 from pyswarm.proto.v1 import images_pb2_grpc
 
-#: How many layers are sent at once. Further nodes are told to ask another manager, or wait for their turn. A
-#: leader leaves them to others earlier, and no node may read more than a few.
+#: How many layers a manager sends at once, how many readers a leader admits, and how many layers one node may read
+#: at once. Further nodes are told to ask another manager, or wait for their turn.
 MOST_READERS, MOST_OF_A_LEADER, MOST_OF_A_NODE = 8, 2, 2
-#: How soon a node reads the first layer of an image, once it knows what that consists of.
+#: How long a node counts as a reader after it has got an image's description, before it reads the first layer.
 BEGINS_S = 2.0
 
 
 class ImagesServicer(images_pb2_grpc.ImagesServicer):
-    """Agents call it. All nodes may (``proto.roles``)."""
+    """The gRPC service through which agents download images from a manager, upload them, and ask which they must
+    keep.
+
+    Nodes of every role may call it (``proto.roles``).
+    """
 
     def __init__(
         self,
@@ -55,7 +59,10 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
         self._coming: set[str] = set()
 
     async def Describe(self, request: pb.DescribeImageRequest, context: Any) -> Any:
-        """What an image consists of."""
+        """Fetches an image into this manager's cache, and returns its key, configuration and list of layers.
+
+        Answers ``busy`` instead if too many nodes are downloading from this manager.
+        """
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             name = request.image
@@ -65,7 +72,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             if self._is_busy(node_id):
                 return pb.ImageDescription(busy=True)
             image = await self._supply.image(name, key)
-            # Many may have waited for the same image.
+            # Many nodes may have waited for the same image.
             if self._is_busy(node_id):
                 return pb.ImageDescription(busy=True)
             self._coming.add(node_id)
@@ -78,20 +85,25 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             )
 
     def _is_busy(self, node_id: str) -> bool:
-        """Whether a node has to ask another manager, as others read here. This host's own node need not."""
+        """Returns whether so many nodes are downloading here that this node has to ask another manager.
+
+        The node on this manager's own host is never turned away.
+        """
         alone = len(self._store.view.nodes.managers()) == 1
         most = MOST_OF_A_LEADER if self._raft.is_leader and not alone else MOST_READERS
         reading = self._readers.total() + len(self._coming - {node_id})
         return reading >= most and node_id != self._node_id
 
     async def Key(self, request: pb.DescribeImageRequest, context: Any) -> Any:
-        """What the name of a task's image means."""
+        """Returns the key of the image content that a task of the calling node must run."""
         async with errors_to_caller(context):
             node_id = peer_identity(context).node_id
             return pb.ImageKey(key=key_for(self._store.view, node_id, request.task_id, request.image))
 
     async def Needed(self, request: pb.NeededImagesRequest, context: Any) -> Any:
-        """Which of a node's images it must not remove."""
+        """Returns which of the calling node's images it must not remove, each with a service that needs the
+        image.
+        """
         async with errors_to_caller(context):
             images = [ImageInfo(id=held.id, key=held.key, names=tuple(held.names)) for held in request.images]
             if not request.last_copy:
@@ -102,7 +114,7 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             return pb.NeededImages(services={images[0].id: service} if service else {})
 
     async def Read(self, request: pb.ReadLayerRequest, context: Any) -> AsyncIterator[pb.LayerData]:
-        """The bytes of a layer."""
+        """Streams the bytes of a cached image layer to the calling node."""
         node_id = peer_identity(context).node_id
         self._readers[node_id] += 1
         self._coming.discard(node_id)
@@ -118,7 +130,9 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
             self._readers -= Counter([node_id])  # which drops a count of 0
 
     async def Give(self, messages: AsyncIterator[pb.GivenData], context: Any) -> AsyncIterator[pb.ReturnedData]:
-        """Carries a node's byte stream, or takes an image from it."""
+        """Receives an image that the calling node was told to send, or relays a byte stream if the first message
+        asks for that.
+        """
         first = await anext(messages, pb.GivenData())
         receive = self._streams.open if first.peer or first.service else self._supply.receive
         receiving = receive(peer_identity(context).node_id, first, messages)
@@ -128,8 +142,11 @@ class ImagesServicer(images_pb2_grpc.ImagesServicer):
 
 
 def key_for(view: View, node_id: str, task_id: str, name: str) -> str:
-    """The key of the image that a node's task needs; empty if its name meant nothing when the service was made.
-    Raises PermissionDenied for tasks of other nodes, and Unavailable while this manager does not know the node."""
+    """Returns the key of the image content that a node's task needs.
+
+    The key is empty if the service's image is not pinned to a node's copy. Raises PermissionDenied if the task is
+    on another node or has another image, and Unavailable while this manager does not know the task or its node.
+    """
     if not task_id:
         raise InvalidArgument("neither a task nor an image was named")
     task = view.tasks.get(task_id)

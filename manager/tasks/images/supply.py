@@ -1,7 +1,7 @@
-"""Gets images from the nodes that have them, for others that ask this manager.
+"""Fetches images from the nodes that have them, for other nodes that ask this manager.
 
-Each layer comes here once, and stays for a while (``layer_cache``). The leader says which nodes have an image, and
-asks one of them to send it; if that fails, the next one.
+Each layer is transferred once, and stays in the ``layer_cache`` for a while. The leader says which nodes have an
+image, and tells one of them to send it. If that fails, the next node is tried.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ _MAX_ERROR_CHARS = 300
 
 
 class Leader(Protocol):
-    """What is asked of the leader; ``proto.control.client`` implements it."""
+    """The calls that ``ImageSupply`` makes to the leader. ``proto.control.client`` implements them."""
 
     async def find_image(self, name: str, key: str) -> list[ImageCopy]: ...
 
@@ -36,7 +36,7 @@ class Leader(Protocol):
 
 
 class _Order:
-    """An image that a node was asked to send."""
+    """The state of one transfer of an image that a node was told to send to this manager."""
 
     def __init__(self, copy: ImageCopy) -> None:
         self.copy = copy
@@ -46,18 +46,22 @@ class _Order:
 
 
 class ImageSupply:
-    """The images that one manager can pass on, whose node is ``node_id``."""
+    """Fetches images from the nodes that have them into this manager's layer cache, so that it can pass them on.
+
+    ``node_id`` is the ID of this manager's own node.
+    """
 
     def __init__(self, layer_cache: LayerCache, leader: Leader, node_id: str, clock: Clock) -> None:
         self._layer_cache = layer_cache
         self._leader = leader
         self._node_id = node_id
         self._clock = clock
-        # Those who wait for an image get its error.
+        # Failures need no handler, because the callers that wait for an image get its error.
         self._tasks = TaskGroupOwner("images", on_failure=lambda _name, _error: None)
         self._gathering: dict[tuple[str, str], asyncio.Task[CachedImage]] = {}
         self._orders: dict[str, _Order] = {}
-        #: Brings the image with a key into the cache when no node has it, if it is in a backup store.
+        #: A function that loads the image with a key from a backup store into the cache. It is used when no node
+        #: has the image.
         self.fallback: Callable[[str], Awaitable[CachedImage | None]] | None = None
 
     async def stop(self) -> None:
@@ -65,9 +69,11 @@ class ImageSupply:
         await self._tasks.stop()
 
     async def image(self, name: str, key: str) -> CachedImage:
-        """The image, once all of it is here. Without a ``key``, only a manager's copy counts. Raises NotFound if
-        no node has it, FailedPrecondition if none can send it, and Unavailable. All who want the same image at the
-        same time wait for one transfer."""
+        """Returns the image from the layer cache, first fetching it from a node if necessary.
+
+        Without a ``key``, only a manager's copy counts. Concurrent calls for the same image share one transfer.
+        Raises NotFound if no node has the image, and FailedPrecondition or Unavailable if no node could send it.
+        """
         found = self._layer_cache.image(key)
         if found is not None:
             return found
@@ -78,6 +84,9 @@ class ImageSupply:
         return await asyncio.shield(self._gathering[wanted])
 
     async def _gathered(self, name: str, key: str) -> CachedImage:
+        """Fetches the image into the cache from the first node that can send it, or from a backup if no node has
+        it.
+        """
         try:
             copies = sources(name, key, await self._leader.find_image(name, key), self._node_id)
         except NotFound:
@@ -96,6 +105,7 @@ class ImageSupply:
         raise failure
 
     async def _ordered(self, name: str, copy: ImageCopy) -> CachedImage:
+        """Tells the node with this copy to send it, waits for the transfer, and returns the cached image."""
         order_id, order = new_id(), _Order(copy)
         self._orders[order_id] = order
         try:
@@ -118,8 +128,11 @@ class ImageSupply:
     async def receive(
         self, node_id: str, first: pb.GivenData, messages: AsyncIterator[pb.GivenData]
     ) -> AsyncGenerator[pb.ReturnedData, None]:
-        """Takes an image from a node; yields once, which layers of it are lacking. Raises SessionInvalid for what
-        was not ordered from that node."""
+        """Receives an image from a node into the layer cache. Yields one reply, which lists the layers that the
+        node must send.
+
+        Raises SessionInvalid if the image was not ordered from that node.
+        """
         order = self._orders.get(first.order_id)
         if order is None or order.copy.node_id != node_id:
             raise SessionInvalid("nobody is waiting for this image")
@@ -140,7 +153,7 @@ class ImageSupply:
     async def _take(
         self, order: _Order, messages: AsyncIterator[pb.GivenData], content: ImageContent, lacking: Sequence[str]
     ) -> bytes:
-        """Adds the layers to the cache as they come; returns the configuration."""
+        """Writes the ``lacking`` layers to the cache as they arrive, and returns the image's configuration."""
         configuration, left = b"", set(lacking)
         message = await self._next(order, messages)
         while message is not None:
@@ -178,7 +191,9 @@ def _check(message: pb.GivenData) -> None:
 
 
 def described(text: bytes, key: str) -> ImageContent:
-    """The content that a node says its image has. Raises InvalidArgument unless it is the one with this key."""
+    """Parses a node's description of an image's content. Raises InvalidArgument if it is invalid or does not match
+    ``key``.
+    """
     try:
         content = content_described(text)
     except ValueError as exc:
@@ -189,7 +204,10 @@ def described(text: bytes, key: str) -> ImageContent:
 
 
 def configured(content: ImageContent, given: bytes) -> bytes:
-    """The configuration file to pass on, when a node has ``given`` this one. Raises InvalidArgument."""
+    """Returns the image's configuration file to pass on, made from the file ``given`` by a node.
+
+    Raises InvalidArgument if that file is corrupt.
+    """
     try:
         return configuration_for(content, given)
     except ValueError as exc:
@@ -197,9 +215,10 @@ def configured(content: ImageContent, given: bytes) -> bytes:
 
 
 def sources(name: str, key: str, copies: Sequence[ImageCopy], own: str) -> list[ImageCopy]:
-    """The copies to take an image from, this host's own first. Raises NotFound, with what to do, if there is none.
+    """Returns the copies from which the wanted image can be fetched, with the copy of the node ``own`` first.
 
-    Without a key, all copies have to be those of managers, and the first one counts.
+    Without a ``key``, all ``copies`` must be managers' copies, and the first decides which content is wanted.
+    Raises NotFound if no copy has that content.
     """
     if not copies:
         if key:

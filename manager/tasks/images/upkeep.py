@@ -1,5 +1,8 @@
-"""The leader's loop that keeps a second copy of images, gives standbys' nodes the images of their services, has
-nodes remove superseded images, and notices those that no node has."""
+"""The leader's loop that looks after the nodes' images. ``placement.py`` has the rules.
+
+It keeps a second copy of images, gives the nodes of standbys their services' images, has nodes remove superseded
+images, and notices images that no node has.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from itertools import islice
@@ -33,32 +36,46 @@ from pyswarm.manager.tasks.images.placement import (
 )
 from pyswarm.proto.queries import FETCH_IMAGES, IMAGE_INVENTORY, REMOVE_IMAGES
 
-#: Images also come and go without a change in the store, as by a prune. Each node adds to the interval.
+#: The time between two rounds: its base, its increase for each node, and its limit. Regular rounds are needed
+#: because images also come and go without a change in the store, as by a prune.
 INTERVAL_S, INTERVAL_PER_NODE_S, MAX_INTERVAL_S = 30.0, 1.0, 120.0
-#: After a change. Meanwhile new tasks get their nodes, whose copies count. Each node adds to it, as all are asked.
+#: The delay of a round after a change, and its increase for each node, because all nodes are asked. Meanwhile new
+#: tasks get their nodes, whose copies count.
 DELAY_S, DELAY_PER_NODE_S = 3.0, 0.2
-#: Engines take long to look at many images for the first time, and to remove large ones.
+#: Extra time for the nodes' answers. Engines take long to inspect many images for the first time, and to remove
+#: large images.
 _INVENTORY_EXTRA_S, _REMOVE_EXTRA_S = 5.0, 15.0
-#: Keeps a transaction small. The next round continues.
+#: The most services that one round marks with their architecture, which keeps the transaction small. The next
+#: round continues.
 _MARKED_AT_ONCE = 50
 
 
 class ImageUpkeep:
-    """Has no state of its own: the nodes report what is on its way. Every method may raise NotLeader."""
+    """Asks the nodes for their images, orders missing copies, and has superseded images removed.
+
+    It has no state of its own, because the nodes report which transfers are under way. Every method may raise
+    NotLeader.
+    """
 
     def __init__(self, store: Store, queries: QueryBroker) -> None:
         self._store = store
         self._queries = queries
 
     async def copy_for(self, service_names: Collection[str]) -> list[ImageArrival]:
-        """Orders the copies that these services lack. Returns those that a user waits for: they are on their way,
-        or have failed."""
+        """Orders the missing copies of these services' images, and returns the transfers that a user should wait
+        for.
+
+        The result has the transfers that are under way, and those that have failed.
+        """
         if not any(demand.spec.name in service_names for demand in _demands(self._store.view)):
             return []
         return (await self.copy(await self.inventories(), service_names)).arrivals
 
     async def inventories(self) -> Mapping[str, ImageInventory]:
-        """Asks the nodes for their images, and stores which of the services' each has."""
+        """Asks the nodes for their images, and returns the inventories by node ID.
+
+        It also stores with each node which of the services' images the node has.
+        """
         if not self._store.can_store(features.IMAGE_COPIES):
             return {}
         asked = {node.id: None for node in self._store.view.nodes.values() if _can_be_asked(node)}
@@ -79,8 +96,10 @@ class ImageUpkeep:
         await self._store.update(change, reason="images of a node")
 
     async def mark_builds(self) -> None:
-        """Gives the services that an earlier release has deployed their ``build_architecture``. That is no update,
-        so no task is replaced and no job runs."""
+        """Stores the ``build_architecture`` of services with a Compose build that an earlier release has deployed.
+
+        The change is not an update, so no task is replaced and no job runs.
+        """
 
         def change(tx: Transaction) -> None:
             for service, architecture in list(islice(unmarked_builds(tx.view), _MARKED_AT_ONCE)):
@@ -93,7 +112,10 @@ class ImageUpkeep:
     async def copy(
         self, inventories: Mapping[str, ImageInventory], service_names: Collection[str] | None = None
     ) -> CopyPlan:
-        """Orders the copies that the services lack; without names, all services."""
+        """Tells nodes to fetch the missing copies of the named services' images, and returns the plan.
+
+        Without ``service_names`` it covers all services, and the images that rollbacks of projects need.
+        """
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
         demands = [d for d in _demands(view) if service_names is None or d.spec.name in service_names]
@@ -103,8 +125,11 @@ class ImageUpkeep:
         return plan
 
     async def remove_superseded(self, inventories: Mapping[str, ImageInventory]) -> None:
-        """Has nodes remove the superseded images that no service, rollback or task needs, on whichever node.
-        Those of older deployments go only where space is low."""
+        """Tells nodes to remove the superseded images that no service, rollback or task needs anywhere in the
+        swarm.
+
+        The images of a project's older deployments are removed only from nodes that are low on disk space.
+        """
         if not any(inventory.superseded for inventory in inventories.values()):
             return
         needed = set[str]().union(*(needed_as(name, key) for name, key in set(_in_use(self._store.view))))
@@ -119,7 +144,9 @@ class ImageUpkeep:
 
 
 class ImageLoop(StoreLoop):
-    """Runs the upkeep soon after a change that concerns it, and at an interval."""
+    """The leader's loop that copies and removes the nodes' images, soon after a relevant change and at an
+    interval.
+    """
 
     name = "images"
 
@@ -139,7 +166,8 @@ class ImageLoop(StoreLoop):
 
     async def tick(self) -> None:
         if self.clock.monotonic() >= self._due_s:
-            # Read first, as a service that is created meanwhile may have an image that the answers lack.
+            # The keys are read first, because a service that is created meanwhile may have an image that the
+            # answers lack.
             keys = _local_keys(self.store.view)
             inventories = await self._upkeep.inventories()
             nodes = {node.id: node for node in self.store.view.nodes.values()}
@@ -157,7 +185,9 @@ class ImageLoop(StoreLoop):
 
 
 def _concern(obj: object) -> object:
-    """What of an object decides where images are, or should be."""
+    """Returns the fields of a stored object that affect where images are or should be, so that a change can be
+    detected.
+    """
     if isinstance(obj, Service):
         return obj.spec_version, obj.spec.pyswarm.image_key
     if isinstance(obj, Deployment):
@@ -175,11 +205,15 @@ def _can_be_asked(node: Node) -> bool:
 
 
 def _local_keys(view: View) -> set[str]:
+    """Returns the keys of the images that are not from a registry, for all services and recorded deployments."""
     specs = (*(service.spec for service in view.services.values()), *recorded_specs(view))
     return {spec.pyswarm.image_key for spec in specs if is_local(spec)}
 
 
 def _demands(view: View) -> Iterator[Demand]:
+    """Yields a demand for each service whose image needs copies: a node's own image, or one needed for a
+    failover.
+    """
     groups, standbys = Groups(view.services.values(), view.volumes.values()), dict[str, set[str]]()
     for volume in view.volumes.values():
         if node_id := volume.replication.any_standby_id:
@@ -199,7 +233,11 @@ def _demands(view: View) -> Iterator[Demand]:
 
 
 def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
-    """The further images of the deployments that always stay."""
+    """Returns the demands for the images that rollbacks of Compose projects need, and that ``demands`` does not
+    cover.
+
+    Only the protected deployments count, which are always kept in a project's history.
+    """
     known = {demand.image.key or demand.image.name for demand in demands}
     found = []
     for spec in protected_specs(view):
@@ -215,7 +253,10 @@ def _for_rollbacks(view: View, demands: Collection[Demand]) -> list[Demand]:
 
 
 def _in_use(view: View) -> Iterator[tuple[str, str]]:
-    """The names and keys of the images that services may still start, also stopped ones and jobs."""
+    """Yields the name and key of each image that a service, a rollback or a wanted task may still need.
+
+    Stopped services and jobs count too.
+    """
     for service in view.services.values():
         for spec in filter(None, (service.spec, service.previous_spec)):
             yield spec.image, spec.pyswarm.image_key

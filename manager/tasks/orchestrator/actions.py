@@ -1,4 +1,8 @@
-"""The parts of a plan: each step is carried out as a whole or not at all."""
+"""The parts of the orchestrator's plans.
+
+An action is one change of a task or service. A step is a group of actions that is stored as a whole or not at all.
+A plan is a list of steps.
+"""
 
 from typing import Final
 
@@ -9,17 +13,18 @@ from pyswarm.common.services import stop_reasons
 from pyswarm.common.types import DomainTarget, JobStatus, Service, Task, TaskState, UpdateStatus
 from pyswarm.common.types.task import MADE_BY_UPDATE
 
-# Why a task was made.
+# These are the reasons for creating a task.
 SCALE: Final = "scale"
 RESTART: Final = "restart"
 UPDATE: Final = MADE_BY_UPDATE
 NODE_FITS: Final = "node fits"
-# What a task's history says, for people, when its slot had no task before.
+# A task's history shows these texts in place of SCALE for a new service and for a job.
 CREATED: Final = "service created"
 JOB_RUNS: Final = "job runs"
-#: Why a held task goes on.
+#: The reason in a task's history when a held task is allowed to run.
 HELD_NO_MORE: Final = "nothing holds it any more"
-# Why a task was told to end; those that begin with "node" are also why its replacement was made.
+# These are the reasons for stopping a task. A reason that begins with "node" is also the reason for creating the
+# replacement.
 NODE_DOWN: Final = "node down"
 NODE_DRAINED: Final = "node drained"
 NODE_REMOVED: Final = "node removed"
@@ -40,11 +45,13 @@ NOT_RESTARTED: Final = stop_reasons.NOT_RESTARTED
 
 
 class CreateTask(msgspec.Struct, frozen=True):
-    """Makes a task from the service's present spec. With ``desired`` READY it is held until it is told to run.
+    """An action that creates a task from the service's current spec.
 
-    For a global service ``slot`` is 0 and ``node_id`` is its node. ``detail`` adds to ``reason``, for people.
-    ``held_for`` says what the task is held for; ``waiting_for`` repeats it if that is another service.
-    ``restarts`` is how often the slot was restarted with this spec so far.
+    With ``desired`` READY the task is held: its node prepares it, but does not start it until a later action says
+    so. For a global service ``slot`` is 0 and ``node_id`` is the task's node. ``detail`` explains ``reason`` to
+    users. ``held_for`` says why the task is held; ``waiting_for`` repeats that text if the task waits for another
+    service. ``restarts`` is how often the slot was restarted with this spec so far. ``replaces`` is the ID of the
+    running task from which the new task takes over.
     """
 
     slot: int
@@ -59,7 +66,10 @@ class CreateTask(msgspec.Struct, frozen=True):
 
 
 class ChangeTask(msgspec.Struct, frozen=True):
-    """Changes a task's desired state. ``task`` is as the plan saw it. ``grace_ns`` replaces its grace period."""
+    """An action that changes a task's desired state.
+
+    ``task`` is the task as the planner saw it. ``grace_ns`` overrides the task's stop grace period.
+    """
 
     task: Task
     desired: TaskState
@@ -69,14 +79,14 @@ class ChangeTask(msgspec.Struct, frozen=True):
 
 
 class WaitFor(msgspec.Struct, frozen=True):
-    """Records what a held task waits for now."""
+    """An action that records which services a held task currently waits for."""
 
     task: Task
     text: str
 
 
 class SetDomainPort(msgspec.Struct, frozen=True):
-    """Changes a task's ``domain_port`` and ``domain_target``."""
+    """An action that changes how the HTTPS proxy reaches a task: its ``domain_port`` and ``domain_target``."""
 
     task: Task
     port: int | None
@@ -84,47 +94,55 @@ class SetDomainPort(msgspec.Struct, frozen=True):
 
 
 class DeleteTask(msgspec.Struct, frozen=True):
-    """Deletes the record of a task that has ended."""
+    """An action that deletes the record of a task that has ended, or was never placed."""
 
     task: Task
 
 
 class OrphanTask(msgspec.Struct, frozen=True):
-    """Gives up a task whose node left the cluster, or has been down for long."""
+    """An action that marks a task as orphaned, because its node was removed or has been down for a long time."""
 
     task: Task
     message: str
 
 
 class SetUpdateStatus(msgspec.Struct, frozen=True):
-    """Stores the status of the service's update; None removes it."""
+    """An action that stores the status of the service's update. A status of None removes the stored status."""
 
     status: UpdateStatus | None
 
 
 class SetJobStatus(msgspec.Struct, frozen=True):
-    """Stores the status of a scheduled job. A run that begins gets the newest secrets and configs."""
+    """An action that stores the status of a scheduled job.
+
+    If the status begins a new run, the job also gets the newest versions of its secrets and configs.
+    """
 
     status: JobStatus
 
 
 class RollBack(msgspec.Struct, frozen=True):
-    """Gives the service its previous spec back, without a user asking for it. ``message`` says why. ``is_noted``:
-    the versions of secrets and configs that it goes back from know of it."""
+    """An action that automatically rolls the service back to its previous spec.
+
+    ``message`` says why. ``is_noted`` says that ``NoteVersion`` actions have already recorded the rollback on the
+    secret and config versions that the service gives up.
+    """
 
     message: str
     is_noted: bool = False
 
 
 class NoteVersion(msgspec.Struct, frozen=True):
-    """Notes with a version of one secret or config that the service is about to go back from it."""
+    """An action that records on a version of one secret or config that the service is being rolled back from
+    it.
+    """
 
     file: FileKey
     message: str
 
 
 class MeetDependencies(msgspec.Struct, frozen=True):
-    """Records that everything the service depends on is there, so that its tasks are no longer held."""
+    """An action that records that all the service's dependencies are met, so that its tasks are no longer held."""
 
 
 TaskAction = ChangeTask | WaitFor | SetDomainPort | DeleteTask | OrphanTask
@@ -133,15 +151,20 @@ Action = CreateTask | TaskAction | ServiceAction
 
 
 class Step(msgspec.Struct, frozen=True):
-    """Actions that are carried out together, unless anything they build on has changed since."""
+    """A group of actions that are stored together, or skipped if their service or tasks have changed since
+    planning.
+    """
 
     service: Service | None
     actions: tuple[Action, ...]
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What to do now, and when to plan again even if nothing changes. ``calm`` says that the service is as it
-    should be: from now on only the slots in which something happens have to be planned."""
+    """The steps to carry out now, and the time at which to plan again even if nothing changes.
+
+    ``calm`` says that the service matches its spec, so that from now on only the slots that change have to be
+    planned.
+    """
 
     steps: tuple[Step, ...]
     wake_at_s: float | None = None

@@ -8,19 +8,23 @@ from pyswarm.manager.tasks.orchestrator.fitness import Fitness
 
 
 class ServiceCapacity:
-    """How many more tasks of a service the nodes take. ``left`` is None if the service has no maximum per node. It
-    is below 0 if some wanted tasks cannot be placed."""
+    """Counts how many more tasks of a service fit on the nodes under its ``--replicas-max-per-node``.
+
+    ``left`` is None if the service has no such limit. ``left`` is negative if some wanted tasks cannot be placed.
+    """
 
     def __init__(self, left: int | None = None) -> None:
         self.left = left
 
     @property
     def is_short(self) -> bool:
-        """Whether some task can be placed only once another one ends."""
+        """Whether the service has more tasks than fit, so that some task can be placed only once another task
+        ends.
+        """
         return self.left is not None and self.left < 0
 
     def take(self) -> bool:
-        """Takes room for a task that runs beside the one it replaces; returns False if there is none."""
+        """Reserves room for a new task that runs beside the task it replaces. Returns False if no room is left."""
         if self.left is None:
             return True
         if self.left <= 0:
@@ -37,7 +41,11 @@ class ServiceCapacity:
 def count_room(
     service: Service, fitness: Fitness, nodes: Mapping[str, Node], wanted: Iterable[Task], created: int
 ) -> ServiceCapacity:
-    """``nodes`` are all nodes, ``wanted`` the service's tasks that go on, ``created`` the number of new ones."""
+    """Returns how many more tasks of the service fit on the nodes under its maximum of replicas per node.
+
+    ``nodes`` are all nodes, ``wanted`` are the service's tasks that are to keep running, and ``created`` is the
+    number of tasks that the plan creates.
+    """
     limit = service.spec.task_template.placement.max_replicas
     if not limit or service.spec.mode.is_global:
         return ServiceCapacity()

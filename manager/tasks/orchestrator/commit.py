@@ -1,4 +1,7 @@
-"""Carries out the steps of plans, many in one transaction. A step is skipped if what it builds on has changed."""
+"""Writes the steps of plans to the store, many in one transaction.
+
+A step is skipped if its service or one of its tasks has changed since the step was planned.
+"""
 
 from collections.abc import Iterable, Sequence
 
@@ -45,7 +48,7 @@ from pyswarm.manager.tasks.orchestrator.rollback import note_version, roll_back
 
 
 async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequence[Step]:
-    """Carries out the steps that still hold; returns the others."""
+    """Writes the steps to the store in batches, and returns the steps that were skipped as outdated."""
     void: list[Step] = []
     for batch in _batches(steps):
         void += await store.update_each(batch, carry_out, reason=reason, instead=_smaller)
@@ -53,11 +56,12 @@ async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequ
 
 
 def tasks_of(step: Step) -> list[Task]:
-    """The tasks a step changes, as its plan saw them."""
+    """Returns the tasks that a step changes, as the planner saw them."""
     return [a.task for a in step.actions if isinstance(a, TaskAction)]
 
 
 def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:
+    """Yields the steps in groups of at most ``MAX_CHANGES`` actions. A larger step is a group by itself."""
     batch: list[Step] = []
     changes = 0
     for step in steps:
@@ -71,14 +75,15 @@ def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:
 
 
 def _smaller(step: Step) -> Sequence[Step]:
-    """The steps to take instead of one that is too large for a transaction; none if there are no smaller ones.
+    """Splits a step that is too large for one transaction into smaller steps. Returns none if it cannot be split.
 
-    Each change of a task carries its whole spec. A plan ends a slot's tasks before it makes the next one, so the
-    state after the first half is valid. If the second half is not carried out, the slot is planned again.
+    A step can be that large because each change of a task carries the task's whole spec. A plan stops a slot's
+    tasks before it creates the next task, so the state after the first half is valid. If the second half is not
+    carried out, the slot is planned again.
     """
     first, service = step.actions[0], step.service
     if isinstance(first, RollBack) and not first.is_noted and service is not None:
-        # Noting something with a secret or config carries its content.
+        # Each change of a secret or config carries its content, so each gets a step of its own.
         files = followed(service.spec.task_template)
         notes = [Step(service, (NoteVersion(file, first.message),)) for file in files]
         return [*notes, Step(service, (replace(first, is_noted=True),))]
@@ -88,7 +93,10 @@ def _smaller(step: Step) -> Sequence[Step]:
 
 
 def carry_out(tx: Transaction, step: Step) -> bool:
-    """Puts a step into a transaction. Returns False, and does nothing, if what it builds on has changed."""
+    """Applies a step's actions to the transaction, and returns True.
+
+    Returns False, and changes nothing, if the step's service or one of its tasks has changed since planning.
+    """
     service = None
     if step.service is not None:
         service = tx.view.services.get(step.service.id)
@@ -110,16 +118,21 @@ def carry_out(tx: Transaction, step: Step) -> bool:
 
 
 def _asked(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None]:
-    """What a plan builds on: what the user asked for, and when, as the same spec may be asked for again."""
+    """Returns the fields of a service that must not change between planning a step and committing it.
+
+    The spec's version is among them, because a user may send the same spec again.
+    """
     return service.spec, service.spec_version, service.stopped is None, service.job_status
 
 
 def _holds(view: View, task: Task) -> bool:
+    """Returns whether the task is still in the store, and has not changed."""
     current = view.tasks.get(task.id)
     return current is not None and current.version == task.version
 
 
 def _changed_service(tx: Transaction, service: Service, action: ServiceAction) -> Service:
+    """Returns the service with the action applied. A rollback or a note also changes other objects in ``tx``."""
     if isinstance(action, RollBack):
         return roll_back(tx, service, action)
     if isinstance(action, NoteVersion):
@@ -151,7 +164,10 @@ def _change_task(tx: Transaction, action: TaskAction) -> None:
 
 
 def _redirected(tx: Transaction, task: Task, action: ChangeTask) -> Task:
-    """The task with its new desired state. It no longer waits for anything."""
+    """Returns the task with the action's desired state, and with the change noted in its history.
+
+    The task's ``waiting_for`` text is cleared.
+    """
     stop_reason = action.stop_reason or task.stop_reason
     if action.desired.rank <= TaskState.COMPLETE.rank:
         task = noted(task, TaskEvent(at=tx.now, event=RELEASED, why=HELD_NO_MORE, detail=action.detail))
@@ -203,6 +219,7 @@ def _new_task(tx: Transaction, service: Service, action: CreateTask) -> Task:
 
 
 def _made_because(service: Service, action: CreateTask) -> str:
+    """Returns the reason for a new task as its history shows it."""
     if action.reason != SCALE:
         return action.reason
     if service.spec.mode.is_job:
@@ -211,6 +228,7 @@ def _made_because(service: Service, action: CreateTask) -> str:
 
 
 def _iteration(service: Service) -> int | None:
+    """Returns the number of a job's current run, or None if the service is not a job."""
     if not service.spec.mode.is_job:
         return None
     return service.job_status.job_iteration.index if service.job_status is not None else 0

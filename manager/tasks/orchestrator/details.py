@@ -13,7 +13,9 @@ MAX_DETAIL_CHARS = 200
 
 
 def changes_of(task: Task, service: Service) -> str:
-    """How the service's present spec differs from a task's: ``image busybox:1.35 -> 1.36, Env``."""
+    """Describes how the service's current spec differs from a task's, as in ``image busybox:1.35 -> 1.36,
+    Env``.
+    """
     old, new = without_volumes(task.spec), service.spec.task_template
     changed = []
     before, after = old.container_spec.image, new.container_spec.image
@@ -29,24 +31,25 @@ def changes_of(task: Task, service: Service) -> str:
 
 
 def ended_unasked(task: Task) -> bool:
-    """Whether the task ended before the managers told it to."""
+    """Returns whether the task failed, was rejected or completed before the managers told it to stop."""
     if task.status.state not in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE):
         return False
     return task.is_wanted or task.stop_reason == act.ENDED or task.stop_reason.startswith(act.NOT_RESTARTED)
 
 
 def end_of(task: Task) -> str:
-    """How a task came to its end: ``task ID failed: non-zero exit (1)``."""
+    """Describes how a task ended, as in ``task ID failed: non-zero exit (1)``."""
     status = task.status
     said = (status.err or "").removeprefix("task: ")
     return f"task {task.id} {status.state.value}{': ' + said if said else ''}"[:MAX_DETAIL_CHARS]
 
 
 def _differing(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:
+    """Returns the names, as Docker's API spells them, of the fields in which two structs differ."""
     names = [name for name in old.__struct_fields__ if getattr(old, name) != getattr(new, name)]
     return [docker_name(name) for name in names]
 
 
 def times(count: int) -> str:
-    """How often, in words."""
+    """Returns ``once``, ``twice`` or ``N times``."""
     return {1: "once", 2: "twice"}.get(count, f"{count} times")

@@ -8,27 +8,37 @@ from pyswarm.manager.tasks.scheduler import constraints
 
 
 def has_other_build(service: Service, task: Task) -> bool:
-    """Whether the task was made for an image with another content than the service has now."""
+    """Returns whether the task was created for another build of the image than the service's current build.
+
+    A task without an image key counts only once the service's image was rebuilt.
+    """
     extras = service.spec.pyswarm
     return extras.image_key not in ("", task.image_key) and (bool(task.image_key) or extras.image_rebuilt)
 
 
 def has_other_ports(service: Service, task: Task) -> bool:
-    """Whether the task was made for other published ports, or has to join or leave the ingress network. On a
-    network of its spec, the proxy reaches it as it is."""
+    """Returns whether the task's published ports differ from its service's, or it must join or leave the ingress
+    network.
+
+    The ingress network does not matter if the task's spec or the service's spec names a network, because the proxy
+    reaches the task there.
+    """
     endpoint = service.endpoint
     on_ingress = not task.spec.networks and not service.spec.task_template.networks
     return task.ports != endpoint.ports or (on_ingress and task.mesh_network_id != endpoint.mesh_network_id)
 
 
 def is_clean(service: Service, task: Task, node: Node | None) -> bool:
-    """Whether a task was made from a spec that means the same as the present one, and publishes the same ports. If
-    only the placement differs, the task may stay when its ``node`` meets the present constraints, or when a newer
-    release stored constraints that this one cannot read."""
+    """Returns whether the task is up to date, so that an update need not replace it.
+
+    The task's spec must be equivalent to the service's, with the same build of the image and the same published
+    ports. If only the placement differs, the task is up to date when its ``node`` meets the current constraints,
+    or when a newer release stored constraints that this release cannot read.
+    """
     template = service.spec.task_template
     if has_other_ports(service, task) or has_other_build(service, task):
         return False
-    # The store lets tasks share their service's spec, so mostly it is the same object.
+    # Tasks in the store share their service's spec, so usually this is the same object.
     if task.spec is template or task.spec == template or means_same(task.spec, template):
         return True
     if task.spec.placement == template.placement or (node is None and not task.status.state.ended):
@@ -36,7 +46,7 @@ def is_clean(service: Service, task: Task, node: Node | None) -> bool:
     if not means_same(replace(task.spec, placement=template.placement), template):
         return False
     if node is None:
-        # What has completed on a node that was removed since need not run again for a constraint less.
+        # The task has ended and its node was removed. It need not run again just because a constraint was dropped.
         return set(template.placement.constraints) < set(task.spec.placement.constraints)
     required = constraints.readable(template.placement.constraints)
     return required is None or constraints.fits(required, node)

@@ -1,7 +1,8 @@
-"""The order and the limits of a start-first drain. Pure.
+"""The order and the timeouts of a start-first drain, in which a replacement runs before the old task stops. Pure.
 
-Tasks with data stop last, as the others may need them to start elsewhere and to end cleanly. A task whose
-replacement does not start is stopped in the end, so that the node becomes empty.
+- Tasks with data on the node stop last, because the other tasks may need them to start elsewhere and to shut down
+  cleanly.
+- A task whose replacement does not start is stopped after a timeout, so that the node becomes empty.
 """
 
 from collections.abc import Callable, Iterable
@@ -16,17 +17,17 @@ from pyswarm.manager.tasks.orchestrator.move import PLACEMENT_TIMEOUT_S
 
 #: Why a task is stopped before its replacement runs.
 NOT_REPLACED: Final = "its replacement does not start"
-#: How often a task that stops last looks whether the others have left.
+#: How often the planner checks again while it waits for other tasks to leave, or for a replacement to be placed.
 POLL_S = 1.0
-#: How long a replacement may take to run, if its service has no progress deadline.
+#: How long a replacement may take to start, if its service has no progress deadline.
 START_TIMEOUT_S = 600.0
 MAX_FAILED_REPLACEMENTS = 10
-#: Before its grace period begins, a task is taken out of the load balancers.
+#: Time that a task gets on top of its grace period, because it is first taken out of the load balancers.
 _END_MARGIN_S = 60.0
 
 
 def drains_start_first(node: Node) -> bool:
-    """Whether the node is up, and is drained with that order."""
+    """Returns whether the node is being drained with ``--drain-order start-first``, and is not down."""
     return (
         node.status.state is not NodeState.DOWN
         and node.spec.availability is NodeAvailability.DRAIN
@@ -35,14 +36,20 @@ def drains_start_first(node: Node) -> bool:
 
 
 def stops_last(service: Service, task: Task) -> bool:
-    """Whether the task runs with data that stays on its node."""
+    """Returns whether a drain stops the task last: the task is running, has data on its node, and is not a
+    job's.
+    """
     has_data = keeps_data(service) or bool(added_volumes(task.spec))
     return has_data and task.status.state is TaskState.RUNNING and not service.spec.mode.is_job
 
 
 def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None], now_s: float) -> bool:
-    """Whether one of a drained node's tasks without data still runs, and has not outlasted its grace period. A
-    sidecar ends with its owner."""
+    """Returns whether a drain still has to wait for one of the node's ``tasks`` before it stops the tasks with
+    data.
+
+    The drain waits for each running task without data, until that task has ended or is well past its stop grace
+    period. It does not wait for a sidecar, which ends with the task whose network it shares.
+    """
     return any(
         task.status.state is TaskState.RUNNING
         and not task.network_container
@@ -54,7 +61,11 @@ def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None
 
 
 def patience_s(service: Service, old: Task, new: Task) -> float:
-    """For how long after the creation of its replacement a task goes on."""
+    """Returns how long the ``old`` task on a drained node may keep running after its replacement ``new`` was
+    created.
+
+    The result is 0 once too many replacements have failed, and short if no node is suitable for the replacement.
+    """
     if new.restarts - old.restarts >= MAX_FAILED_REPLACEMENTS:
         return 0.0
     if not new.is_placed and new.status.err.startswith("no suitable node"):

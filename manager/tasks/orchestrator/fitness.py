@@ -17,7 +17,10 @@ _NOTHING = Resources()
 
 
 class Fitness:
-    """Judges nodes by the service's present spec. ``overbooked`` are the tasks whose node became too small."""
+    """Decides which nodes can keep a service's tasks, and which can take new tasks, by the service's current spec.
+
+    ``overbooked`` are the IDs of the tasks whose node no longer has the resources that they reserve.
+    """
 
     def __init__(
         self, service: Service, nodes: Mapping[str, Node], overbooked: Collection[str] = frozenset()
@@ -33,19 +36,24 @@ class Fitness:
         self.late_refusal = _why_not_start_first(service)
         self._is_choosy = _may_fit_one_node_only(service)
         if self._platforms and service.spec.mode.is_global and nodes and not any(map(self._takes, nodes.values())):
-            # Otherwise an update to such an image would end all tasks at once, and complete. This way the
-            # scheduler refuses its first task, and the others go on.
+            # No node can run this image, so platforms are ignored here. Otherwise an update to the image would
+            # stop all tasks at once, and complete. This way the scheduler refuses the first new task, and the
+            # other tasks keep running.
             self._platforms = ()
 
     def _takes(self, node: Node) -> bool:
         return node.spec.availability is NodeAvailability.ACTIVE and self.matches(node)
 
     def matches(self, node: Node) -> bool:
-        """Whether the node meets the service's constraints, and can run its image."""
+        """Returns whether the node meets the service's constraints, and can run its image."""
         return self.meets_constraints(node) and self._runs_image(node)
 
     def mismatch(self, node: Node) -> str:
-        """Why the node does not match, as the end of a sentence about it; empty if it does."""
+        """Returns why the node fails the service's constraints or platforms, or an empty string if the node
+        matches.
+
+        The text is meant to follow the node's name in a sentence.
+        """
         if not self.meets_constraints(node):
             return f"does not meet the constraints of {self._service.spec.name}"
         return (
@@ -53,21 +61,29 @@ class Fitness:
         )
 
     def _runs_image(self, node: Node) -> bool:
-        """A node that has not described itself is left to the scheduler."""
+        """Returns whether the node's platform can run the service's image.
+
+        A node that has not reported its platform passes, and is left to the scheduler.
+        """
         actual = node.description.platform
         if not self._platforms or not actual.architecture:
             return True
         return any(is_platform(actual, wanted) for wanted in self._platforms)
 
     def meets_constraints(self, node: Node) -> bool:
-        """Whether the node meets the service's constraints."""
+        """Returns whether the node meets the service's placement constraints. The result is cached for each
+        node.
+        """
         known = self._matching.get(node.id)
         if known is None:
             known = self._matching[node.id] = constraints.fits(self._constraints, node)
         return known
 
     def keeps(self, task: Task) -> bool:
-        """Whether a running task may certainly stay where it is. If False, ``lost_because`` has to decide."""
+        """Returns whether a running task can certainly stay on its node.
+
+        This is a quick, cached check. If it returns False, ``lost_because`` has to decide.
+        """
         known = self._keeping.get(task.node_id)
         if known is None:
             node = self._nodes.get(task.node_id)
@@ -80,7 +96,7 @@ class Fitness:
         return known and task.id not in self._overbooked
 
     def lost_because(self, task: Task) -> str:
-        """Why a task cannot stay where it is; empty when it can."""
+        """Returns why a task cannot stay on its node, or an empty string if it can stay."""
         node = self._nodes.get(task.node_id)
         if node is not None and node.status.state is NodeState.DOWN:
             return act.NODE_DOWN
@@ -103,9 +119,12 @@ class Fitness:
         return ""
 
     def may_go_on(self, task: Task) -> bool:
-        """Whether a task on a node that is down may still run, and perhaps fits on no other node. It is told to
-        end only once another node has taken its replacement. Without live-restore, containers end with their
-        engine."""
+        """Returns whether a task on a node that is down should be kept until another node has taken its
+        replacement.
+
+        That is so if the task may still be running, and perhaps fits on no other node. If only the node's engine
+        is lost, the task can still be running only with live-restore.
+        """
         node = self._nodes.get(task.node_id)
         return (
             (self._is_choosy or bool(added_volumes(task.spec)))
@@ -119,20 +138,28 @@ class Fitness:
         )
 
     def _is_unfit(self, node: Node) -> bool:
-        """Whether the node fails the constraints. Those that this release cannot read end no task. An update
-        replaces a task with an image for another platform, but leaves out such a node of a global service."""
+        """Returns whether the node fails the service's constraints or, for a global service, cannot run its image.
+
+        Constraints that this release cannot read make no node unfit. The platform counts only for a global
+        service, whose update skips such a node. In other services the update itself replaces the node's tasks.
+        """
         if self._service.spec.mode.is_global and not self._runs_image(node):
             return True
         return self._constraints is not None and not self.meets_constraints(node)
 
     def _met_its_own(self, task: Task, node: Node) -> bool:
-        """Whether the task was placed by other constraints, which the node still meets. It is then replaced by the
-        update, not because of its node."""
+        """Returns whether the task has an older placement than its service, whose constraints the node still
+        meets.
+
+        Such a task is replaced by the rolling update, and not at once because of its node.
+        """
         placement = task.spec.placement
         return placement != self._placement and constraints.fits(constraints.readable(placement.constraints), node)
 
     def leaves_late(self, task: Task) -> bool:
-        """Whether the task runs on a node that is being drained, and goes on until its replacement runs."""
+        """Returns whether the task runs on a node that is drained start-first, and may run until its replacement
+        runs.
+        """
         node = self._nodes.get(task.node_id)
         return (
             node is not None
@@ -143,7 +170,9 @@ class Fitness:
         )
 
     def is_open(self, node: Node | None) -> bool:
-        """Whether the node takes new tasks of the service."""
+        """Returns whether the node can take new tasks of the service: it is ready, active, and matches the
+        spec.
+        """
         return (
             node is not None
             and node.status.state is NodeState.READY
@@ -153,7 +182,7 @@ class Fitness:
 
 
 def _why_not_start_first(service: Service) -> str:
-    """Why a replacement cannot run beside the task that it replaces; empty when it can."""
+    """Returns why a replacement cannot run beside the task that it replaces, or an empty string if it can."""
     spec = service.spec
     if spec.mode.is_job or spec.mode.is_global:
         return f"a task of a {spec.mode.kind} service has no second"
@@ -165,8 +194,10 @@ def _why_not_start_first(service: Service) -> str:
 
 
 def _may_fit_one_node_only(service: Service) -> bool:
-    """Whether something in the spec may keep the service's tasks off other nodes. Tasks that any node takes are
-    replaced at once when their node is lost."""
+    """Returns whether something in the spec, such as a constraint or a volume, may keep a task off other nodes.
+
+    Tasks that fit on any node are replaced at once when their node is lost.
+    """
     template = service.spec.task_template
     reserved = template.resources.reservations
     return (
@@ -179,8 +210,12 @@ def _may_fit_one_node_only(service: Service) -> bool:
 
 
 def overbooked(node: Node, tasks: Iterable[Task]) -> frozenset[str]:
-    """The tasks for which the node became too small, or which were given resources that it no longer has. The
-    youngest of those that reserve something go first. The scheduler's filter decides what fits."""
+    """Returns the IDs of the tasks that must leave the node because it no longer has the resources that they
+    reserve.
+
+    The oldest tasks keep their reservations, so the youngest leave first. A task also leaves if the node has lost
+    a named generic resource that the task was given. The scheduler's filter decides what fits.
+    """
     load = NodeLoad(node)
     evicted: set[str] = set()
     placed = [t for t in tasks if t.is_wanted and t.is_placed and not t.status.state.ended]

@@ -1,8 +1,8 @@
 """The leader's loop that gives services new versions of the secrets and configs that they follow.
 
-Each becomes an update of the service, by its own settings. The client that deploys a stack first sends secrets and
-configs, then one service after the other. So that each is updated once, the loop leaves the versions of a
-deployment to that client until it was silent for a while.
+Each new version becomes a rolling update with the service's own settings. A client that deploys a stack first
+sends the secrets and configs, and then updates one service after the other. So that no service is updated twice,
+the loop ignores the versions of a deployment until its client has been idle for ``DEPLOYMENT_TIMEOUT_S``.
 """
 
 from typing import NamedTuple
@@ -22,15 +22,21 @@ DEPLOYMENT_TIMEOUT_S = 30.0
 
 
 class PendingUpdate(NamedTuple):
-    """A spec with newer versions, and the stacks whose deployments brought them, with the time."""
+    """An update that a service is due for: its spec with newer versions of secrets and configs.
+
+    ``deployed`` maps each stack whose deployment brought such a version to the time when the version was created.
+    """
 
     spec: ServiceSpec
     deployed: dict[str, float]
 
 
 def due_for(view: View, service: Service) -> PendingUpdate | None:
-    """What a service should follow to; None if it has what it should have. A job gets new versions with its next
-    run, as an update would run it again."""
+    """Returns the update that gives a service the newest versions of its secrets and configs, or None if none is
+    due.
+
+    None is due for a job, which gets new versions with its next run, because an update would run it again.
+    """
     if service.spec.mode.is_job:
         return None
     spec = with_newest(view, service.spec, follower=service.id)
@@ -45,14 +51,14 @@ def due_for(view: View, service: Service) -> PendingUpdate | None:
 
 
 class VersionFollower(StoreLoop):
-    """Looks at the services that a new version, or a change of their own, may concern."""
+    """The leader's loop that updates services when a secret or config that they follow gets a new version."""
 
     name = "versions"
 
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._suspects: dict[str, None] = {}
-        #: When the client of each stack's deployment last did something, by a clock that is never set back.
+        #: For each stack, the monotonic time at which its deploying client last changed something.
         self._deployed_s: dict[str, float] = {}
 
     async def begin(self, view: View) -> None:
@@ -95,14 +101,19 @@ class VersionFollower(StoreLoop):
         await self.store.update_each(due, _carry_out, reason="versions")
 
     def _wait_s(self, stack: str, created_s: float) -> float:
-        """How long to leave a version to the client of its deployment."""
+        """Returns how many more seconds to wait for the client that deploys a stack before applying a new version.
+
+        ``created_s`` is when the version was created. The result is not positive once the wait is over.
+        """
         now_s = self.clock.monotonic()
-        # Only its time of day is known of a version from before this manager led, and that may be in the future.
+        # For a version from before this manager led, only the wall-clock time is known, which may be in the
+        # future.
         last_s = self._deployed_s.setdefault(stack, now_s - max(self.clock.now() - created_s, 0.0))
         return last_s + DEPLOYMENT_TIMEOUT_S - now_s
 
 
 def _carry_out(tx: Transaction, service_id: str) -> bool:
+    """Gives the service the newest versions of its secrets and configs. Returns False if no update is due."""
     service = tx.view.services.get(service_id)
     found = due_for(tx.view, service) if service is not None else None
     if service is None or found is None:

@@ -1,7 +1,7 @@
 """The loop that reconciles the tasks of every service with its spec.
 
-A service that is as it should be is calm. From then on only the slots in which something happens are planned, so
-that one failed task out of ten thousand costs as little as one out of ten.
+A service whose tasks match its spec is *calm*. For a calm service only the slots that change are planned, so that
+one failed task out of ten thousand costs as little as one out of ten.
 """
 
 import asyncio
@@ -32,15 +32,15 @@ from pyswarm.manager.tasks.orchestrator.version_order import dependency_gone_bac
 #: A service with more tasks than this is planned in a thread, as it would hold up the event loop.
 LARGE_SERVICE_TASKS = 1_000
 
-#: Keys of slots; None stands for the whole service.
+#: The keys of the slots to plan, as an ordered set. None stands for the whole service.
 Slots = dict[int | str, None] | None
 
 
 class Dependents:
-    """Knows which services wait for others, by the names of the others and by the secrets and configs they
-    share.
+    """An index of the services that wait for other services, and must be planned again when those change.
 
-    An index that is kept up to date change by change. Services that wait for nothing are not in it.
+    It finds a waiting service by the name of a dependency, or by a secret or config that the two share. Services
+    that wait for nothing are not in the index.
     """
 
     def __init__(self, services: Iterable[Service] = ()) -> None:
@@ -50,7 +50,9 @@ class Dependents:
             self.change(None, service)
 
     def change(self, old: Service | None, new: Service | None) -> None:
-        """Takes in that a service was made, changed or removed."""
+        """Updates the index after a service was created (``old`` is None), changed, or removed (``new`` is
+        None).
+        """
         if old is not None and listens(old):
             for dependency in old.spec.pyswarm.depends_on:
                 self._waiting[dependency.service].discard(old.id)
@@ -65,17 +67,26 @@ class Dependents:
             self._ordered[new.id] = frozenset(versions)
 
     def sharing_with(self, service: Service) -> Collection[str]:
-        """The ids of the services with dependencies that last got a version of something this one follows."""
+        """Returns the IDs of the services that may wait for ``service`` to get a new version of a secret or
+        config.
+
+        These services have dependencies, and their last update brought a newer version of a secret or config that
+        ``service`` follows too.
+        """
         files = followed(service.spec.task_template)
         return [service_id for service_id, own in self._ordered.items() if not own.isdisjoint(files)]
 
     def of(self, name: str) -> Collection[str]:
-        """The ids of the services that wait for the one of this name."""
+        """Returns the IDs of the services that wait for the service with this name."""
         return self._waiting.get(name, ())
 
 
 class Orchestrator(StoreLoop):
-    """Marks services that changes may concern, plans each once, and commits the steps of many together."""
+    """The leader's loop that creates and stops tasks so that each service matches its spec.
+
+    It marks the services that a change in the store may affect, plans each marked service once, and commits the
+    steps of many services together.
+    """
 
     name = "orchestrator"
 
@@ -85,10 +96,11 @@ class Orchestrator(StoreLoop):
         self._calm: set[str] = set()
         self._global: set[str] = set()
         self._wakes = PlanTimers()
-        #: By node, the tasks for which it became too small.
+        #: By node ID, the IDs of the tasks whose reservations the node can no longer meet.
         self._overbooked: dict[str, frozenset[str]] = {}
         self._dependents = Dependents()
-        #: The names of the services whose network a service or its tasks use, by its id.
+        #: By the ID of each sidecar service, the names of the services whose network namespace it or its tasks
+        #: use.
         self._owners: dict[str, set[str]] = {}
         self._leading_since_s = self._last_s = 0.0
 
@@ -147,11 +159,13 @@ class Orchestrator(StoreLoop):
         for service_id in self._global:
             self._mark(service_id, node_id)
         if former != present:
-            # This order decides who gets the last room, and the plan for the loss of a host counts on it.
+            # This order decides which service gets the last free room. The plan for the loss of a host assumes the
+            # same order.
             for task in sorted(self.store.view.tasks.by_node(node_id), key=lambda task: task.service_id):
                 self._mark(task.service_id, task.slot_key)
 
     def _note_room(self, node_id: str, node: Node | None) -> None:
+        """Recomputes which of the node's tasks no longer fit its resources."""
         evicted = overbooked(node, self.store.view.tasks.by_node(node_id)) if node is not None else None
         if evicted:
             self._overbooked[node_id] = evicted
@@ -159,7 +173,7 @@ class Orchestrator(StoreLoop):
             self._overbooked.pop(node_id, None)
 
     def _mark(self, service_id: str, slot: int | str | None = None) -> None:
-        """Has a service planned, or only one of its slots if the service is calm."""
+        """Marks a service to be planned. If the service is calm and ``slot`` is given, marks only that slot."""
         if not service_id:
             return  # a container that a user attached to a network
         if slot is None or service_id not in self._calm:
@@ -179,12 +193,13 @@ class Orchestrator(StoreLoop):
             self.wake_in(next_s - self.clock.monotonic())
 
     async def _plan_some(self) -> list[Step]:
-        """Plans marked services until their steps fill a transaction."""
+        """Plans marked services until their steps fill a transaction, and returns those steps."""
         steps: list[Step] = []
         while self._dirty and len(steps) < MAX_CHANGES:
             service_id = next(iter(self._dirty))
             slots = self._dirty.pop(service_id)
-            # Plans ask for a time of day. If the clock is set back meanwhile, that must not make the wait longer.
+            # A plan asks to be woken at a wall-clock time. It is converted to monotonic time, so that setting the
+            # clock back does not make the wait longer.
             ahead_s = self.clock.monotonic() - self.clock.now()
             plan = self._plan_slots(service_id, slots) if slots is not None else None
             if plan is None:
@@ -196,6 +211,7 @@ class Orchestrator(StoreLoop):
         return steps
 
     async def _plan(self, service_id: str) -> Plan:
+        """Returns the plan for a whole service, which may have been removed."""
         view = self.store.view
         service = view.services.get(service_id)
         tasks = view.tasks.by_service(service_id)
@@ -232,6 +248,9 @@ class Orchestrator(StoreLoop):
         return await asyncio.to_thread(plan)
 
     def _plan_sidecar(self, service: Service, tasks: Sequence[Task]) -> tuple[Step, ...]:
+        """Returns the steps that keep a sidecar with the service whose network it uses; none for other
+        services.
+        """
         used = (task.spec.pyswarm.network_service for task in tasks if task.is_wanted)
         if not (names := {owner_name(service.spec), *used} - {""}):
             return ()
@@ -243,7 +262,7 @@ class Orchestrator(StoreLoop):
         return plan_sidecar(service, tasks, [task for each in owners for task in view.tasks.by_service(each.id)])
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
-        """The plan for these slots alone; None if the whole service has to be planned."""
+        """Returns the plan for these slots of a calm service, or None if the whole service has to be planned."""
         view = self.store.view
         service = view.services.get(service_id)
         if service is None or service_id in self._owners:
@@ -268,11 +287,14 @@ class Orchestrator(StoreLoop):
         )
 
     def _is_upgraded(self) -> bool:
+        """Returns whether all managers support preparing a new task while the task that it replaces still runs."""
         return self.store.can_store(features.PREPARED_REPLACEMENTS)
 
     def _times(self) -> tuple[float, float]:
-        """The time, and when this manager began to lead. If its clock was set back, it counts as leading since
-        now."""
+        """Returns the current wall-clock time, and the time at which this manager became the leader.
+
+        If the clock was set back, the leadership counts as beginning now.
+        """
         now_s = self.clock.now()
         if now_s < self._last_s:
             self._leading_since_s = now_s
@@ -280,20 +302,26 @@ class Orchestrator(StoreLoop):
         return now_s, self._leading_since_s
 
     def _find(self, dependent: Service, name: str) -> tuple[Service, Sequence[Task]] | None:
+        """Returns the service that ``dependent`` depends on under this name, with its tasks, or None if there is
+        none.
+        """
         view = self.store.view
         service = find_dependency(view, dependent.spec, name)
         return (service, view.tasks.by_service(service.id)) if service is not None else None
 
     def _mark_dependents(self, name: str) -> None:
+        """Marks the services that wait for the named service, and its sidecars, to be planned."""
         sidecars = (service_id for service_id, names in self._owners.items() if name in names)
         for service_id in (*self._dependents.of(name), *sidecars):
             self._mark(service_id)
 
     def _evicted(self) -> frozenset[str]:
+        """Returns the IDs of all tasks whose node no longer has the resources that they reserve."""
         return frozenset().union(*self._overbooked.values())
 
     async def _commit(self, steps: list[Step]) -> None:
-        # The change that made a step void may need no plan by itself, so what the step was about is planned again.
+        # The change that made a step outdated may not trigger a plan by itself, so the skipped step's slots or
+        # service are marked again.
         for step in await commit_steps(self.store, steps, "orchestrator"):
             tasks = tasks_of(step)
             for task in tasks:
@@ -302,17 +330,18 @@ class Orchestrator(StoreLoop):
                 self._mark(step.service.id)
 
     def _matters(self, old: Task | None, new: Task | None) -> bool:
-        """Whether a decision may depend on a task's change. Most changes are only steps on its way to running.
+        """Returns whether a change of a task requires its slot to be planned again.
 
-        While a service is updated, each plan is one of the whole service, so the changes that its own steps cause
-        are left out then: a plan leaves nothing to do.
+        Most changes are only a task's progress towards running, and need no plan. During a rolling update every
+        plan covers the whole service and is costly. The changes that the update's own steps cause are ignored
+        then, because a plan leaves nothing more to do.
         """
         view, task = self.store.view, new or old
         service = view.services.get(task.service_id) if task is not None else None
         if service is None or service.id in self._owners:
             return True
         if old is None or new is None or old.desired_state is not new.desired_state:
-            # No plan stops a task for these reasons, or gives it up as a failover does.
+            # These stops come from outside the planner, and so does the orphaning of a task by a failover.
             return not is_active(service) or (
                 new is not None
                 and (
@@ -325,22 +354,23 @@ class Orchestrator(StoreLoop):
         if old.stop_reason != new.stop_reason:
             return True  # a user has started a slot that was not restarted
         if old.status.state.ended is not new.status.state.ended:
-            # If the update told it to end, only a held task of its slot waits for that.
+            # If the update stopped the task, its end matters only to a held task of the same slot.
             is_awaited = any(t.desired_state is TaskState.READY for t in self._siblings(new))
             return new.is_wanted or is_awaited or not is_active(service)
         if new.replaces and new.status.state in (TaskState.READY, TaskState.RUNNING):
-            # The task that it replaces waits until it is prepared, and those of other slots until it runs.
+            # The replaced task waits until its successor is prepared, and other slots wait until the successor
+            # runs.
             return old.status.state is not new.status.state
         if new.waits_for_address and not old.waits_for_address:
             return is_active(service)
         if old.is_placed is not new.is_placed:
-            # Its node may have changed while the placement was on its way.
+            # The task's node may have changed while the placement was being committed.
             node = view.nodes.get(new.node_id)
             if node is None:
                 return True
             if Fitness(service, {node.id: node}, self._overbooked.get(node.id, ())).lost_because(new):
                 return True
-            # A task on a node that is down may have gone on until this one was placed.
+            # A task on a node that is down may have been kept until this replacement was placed.
             return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(new))
         if new.status.state is TaskState.RUNNING and old.status.state is not TaskState.RUNNING:
             # An update waits for its tasks to run, and a task that leaves its node waits for its replacement.
@@ -348,14 +378,16 @@ class Orchestrator(StoreLoop):
         return old.status.is_paused != new.status.is_paused and is_active(service)
 
     def _siblings(self, task: Task) -> list[Task]:
-        """The other tasks of the slot that are wanted."""
+        """Returns the other wanted tasks in the task's slot."""
         slot = self.store.view.tasks.by_slot(task.service_id, task.slot_key)
         return [t for t in slot if t.is_wanted and t.id != task.id]
 
 
 def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
-    """The nodes that these tasks are on, or all nodes for None. Copying all nodes for each of many services would
-    be most of the work."""
+    """Returns the nodes of the given tasks by ID, or all nodes if ``tasks`` is None.
+
+    Copying all nodes for each of many services would be most of the work of planning.
+    """
     if tasks is None:
         return {node.id: node for node in view.nodes.values()}
     task_nodes: Mapping[str, Node | None] = {task.node_id: view.nodes.get(task.node_id) for task in tasks}
@@ -363,21 +395,26 @@ def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
 
 
 def _emptying(view: View, nodes: Mapping[str, Node], now_s: float) -> frozenset[str]:
+    """Returns the IDs of the nodes that are drained start-first and still run tasks without data."""
     drained = (node.id for node in nodes.values() if drains_start_first(node))
     return frozenset(each for each in drained if is_leaving(view.tasks.by_node(each), view.services.get, now_s))
 
 
 def _is_down(node: Node | None) -> bool:
+    """Returns whether the node is down or was removed."""
     return node is None or node.status.state is NodeState.DOWN
 
 
 def _counts(task: Task) -> tuple[TaskState, bool, bool]:
-    """The parts of a task for which services may wait that depend on the task's service."""
+    """Returns the fields of a task that dependent services wait for, so that a change of them can be detected."""
     return task.status.state, task.is_wanted, task.is_serving
 
 
 def _judged(node: Node | None) -> tuple[object, ...]:
-    """The parts of a node that decide whether tasks stay on it, and whether others have to wait for them."""
+    """Returns the fields of a node that the orchestrator's plans depend on, so that a change can be detected.
+
+    These fields decide whether tasks stay on the node, and whether their replacements have to wait for them.
+    """
     if node is None:
         return ()
     about = node.description

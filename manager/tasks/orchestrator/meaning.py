@@ -1,6 +1,6 @@
 """Compares task specs by their effect on the container. Pure.
 
-Some programs write the defaults into the specs that they send. That must not replace any task.
+Some clients write the default values into the specs that they send. That alone must not replace any task.
 """
 
 from typing import Any, Final, TypeVar
@@ -30,7 +30,7 @@ _PROPAGATION: Final = "rprivate"
 
 
 def means_same(one: TaskSpec, other: TaskSpec) -> bool:
-    """Whether tasks made from the two specs would be the same."""
+    """Returns whether two task specs are equivalent, so that a field left unset equals its default value."""
     first, second = one.container_spec, other.container_spec
     if one.force_update != other.force_update or any(getattr(first, n) != getattr(second, n) for n in _TELLING):
         return False
@@ -38,6 +38,9 @@ def means_same(one: TaskSpec, other: TaskSpec) -> bool:
 
 
 def _written_out(spec: TaskSpec) -> TaskSpec:
+    """Returns the spec in a normal form for comparing: with defaults filled in, and without the image's
+    volumes.
+    """
     policy = spec.restart_policy
     return replace(
         spec,
@@ -57,6 +60,7 @@ def _or(value: T | None, default: T) -> T:
 
 
 def _container(spec: ContainerSpec) -> ContainerSpec:
+    """Returns the container spec in a normal form for comparing."""
     return replace(
         spec,
         stop_grace_period_ns=_or(spec.stop_grace_period_ns, _STOP_GRACE_NS),
@@ -67,6 +71,7 @@ def _container(spec: ContainerSpec) -> ContainerSpec:
 
 
 def _privileges(given: Privileges) -> Privileges:
+    """Returns the privileges with None for each security profile that is only the default."""
     return replace(
         given,
         seccomp=None if given.seccomp in (Seccomp(), Seccomp(mode="default")) else given.seccomp,
@@ -76,6 +81,7 @@ def _privileges(given: Privileges) -> Privileges:
 
 
 def _health(check: HealthConfig | None) -> HealthConfig | None:
+    """Returns the health check in a normal form for comparing: None if nothing is set."""
     if check is None or check == HealthConfig():
         return None
     # The other fields mean nothing when the check is turned off.
@@ -83,6 +89,7 @@ def _health(check: HealthConfig | None) -> HealthConfig | None:
 
 
 def _mount(mount: Mount) -> Mount:
+    """Returns the mount in a normal form for comparing, with the default options of its type filled in."""
     changed: dict[str, Any] = {"consistency": "" if mount.consistency == "default" else mount.consistency}
     if mount.type == "bind":
         bind = mount.bind_options or BindOptions()

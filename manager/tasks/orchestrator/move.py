@@ -1,6 +1,6 @@
 """The move of a slot to another node, which ``swarm rebalance`` has started. Pure.
 
-The old task stops once the new one runs. A new task that fails is not restarted, so the old one stays.
+The old task stops once the new task runs. A new task that fails is not restarted, so the old task stays.
 """
 
 from collections.abc import Sequence
@@ -9,28 +9,34 @@ from typing import Final, NamedTuple
 from pyswarm.common.types import SECOND_NS, Service, Task
 from pyswarm.common.types.task import MADE_BY_REBALANCE
 
-#: Why the old task is told to end, and why the new one is.
+#: The stop reasons of the old task after a move, and of the new task if the move is given up.
 MOVED: Final = "moved to a node with fewer tasks"
 NOT_MOVED: Final = "the move was given up"
-#: The node had room a moment ago, so a task that is not placed by then has lost it.
+#: How long a new task may wait to be placed. The target node had room a moment ago, so a task that is not placed
+#: by then has lost that room.
 PLACEMENT_TIMEOUT_S = 10.0
 
 
 class SlotMove(NamedTuple):
-    """Two tasks of one slot."""
+    """A slot's move to another node by ``swarm rebalance``: the old task, and the new task that replaces it."""
 
     old: Task
     new: Task
 
     def timeout_s(self, service: Service) -> float | None:
-        """How long after its creation the new task has to run; None if there is no limit."""
+        """Returns how many seconds after its creation the new task must be running, or None if there is no limit.
+
+        While the new task is not placed, the short ``PLACEMENT_TIMEOUT_S`` applies.
+        """
         if not self.new.is_placed:
             return PLACEMENT_TIMEOUT_S
         return service.spec.pyswarm.progress_deadline_ns / SECOND_NS or None
 
 
 def move_among(wanted: Sequence[Task]) -> SlotMove | None:
-    """The move of which a slot's wanted tasks consist."""
+    """Returns the rebalancing move that is under way in a slot with these wanted tasks, or None if there is
+    none.
+    """
     for new in wanted if len(wanted) == 2 else ():
         for old in wanted:
             if new.reason == MADE_BY_REBALANCE and new.replaces == old.id:

@@ -28,13 +28,15 @@ def plan_service(
     is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
 ) -> Plan:
-    """The steps that bring the service closer to its spec; none when it is as it should be.
+    """Returns the plan that brings a service closer to its spec. The plan has no steps if nothing has to change
+    now.
 
-    ``nodes`` are the nodes of its tasks, or all nodes for a global service and for one with a maximum per node.
-    ``waits_for`` says for which other services its new tasks, or only its update, are held. ``overbooked`` are
-    tasks whose node became too small. ``leading_since_s`` is when this leader took over, by its own clock.
-    ``is_upgraded`` says that all managers can store format 3. ``emptying`` are the nodes whose tasks with data
-    stay until the others have left.
+    ``nodes`` are the nodes of the service's tasks, or all nodes for a global service and for a service with a
+    maximum per node. ``waits_for`` is the text that says for which other services the new tasks, or only the
+    update, are held. ``overbooked`` are the IDs of tasks whose node no longer has the resources that they reserve.
+    ``leading_since_s`` is when this leader took over, by its own clock. ``is_upgraded`` says that all managers can
+    store format 3, which lets a new task be prepared while the old task runs. ``emptying`` are the IDs of drained
+    nodes whose tasks with data stay until the other tasks have left.
     """
     if service.stopped is not None:
         return plan_stopped(service, service.stopped, tasks)
@@ -62,8 +64,12 @@ def plan_touched(
     is_upgraded: bool = False,
     emptying: Collection[str] = frozenset(),
 ) -> Plan | None:
-    """The plan for a service whose last plan was calm. ``touched`` are the slots in which something happened
-    since, ``tasks`` all of their tasks. Returns None if the whole service has to be planned."""
+    """Returns a plan for only the changed slots of a service, or None if the whole service has to be planned.
+
+    The service's last plan must have been calm, which means that the service matched its spec. ``touched`` are the
+    slots that have changed since, and ``tasks`` are all tasks of these slots. The other parameters are those of
+    ``plan_service``.
+    """
     if service.spec.mode.is_job or is_gated(service) or service.stopped is not None:
         return None
     planning = PlanContext(service, nodes, now_s, "", overbooked, leading_since_s, is_upgraded, emptying)
@@ -77,7 +83,7 @@ def plan_touched(
 
 
 def plan_removed(tasks: Iterable[Task]) -> Plan:
-    """Ends all tasks of a service that was removed. The reaper deletes those that have ended."""
+    """Returns the plan that stops all tasks of a removed service. The reaper deletes the tasks that have ended."""
     return Plan(
         tuple(
             Step(None, (act.ChangeTask(task, TaskState.REMOVE, act.SERVICE_REMOVED),))

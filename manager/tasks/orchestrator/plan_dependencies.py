@@ -1,8 +1,9 @@
 """Decides how long a service's tasks are held for the services that it depends on. Pure.
 
-Once everything that the service depends on was there, its tasks are never held again, whatever happens to the
-other services later. Only an update waits when a job that the service depends on runs again, as that job often
-prepares the update.
+- New tasks are held until all dependencies meet their conditions. Until then the service is *gated*.
+- After that its tasks are not held again, whatever happens to the other services.
+- Only an update still waits while a job that the service depends on runs again, because that job often prepares
+  the update. A rollback does not wait.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -11,23 +12,26 @@ from pyswarm.common.types import Dependency, Service, Task, TaskState
 from pyswarm.common.types.service import ScheduleStatus
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_going_back
 
-#: Returns the service of a name with all its tasks on record; None if there is none.
+#: A function that returns the service with a name and all its stored tasks, or None if there is no such service.
 Find = Callable[[str], tuple[Service, Sequence[Task]] | None]
 
 
 def is_gated(service: Service) -> bool:
-    """Whether the service's new tasks are held until what it depends on is there."""
+    """Returns whether the service has dependencies that have not been met yet, so that its new tasks are held."""
     return bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
 
 
 def listens(service: Service) -> bool:
-    """Whether the service has to be planned again when a service that it depends on changes."""
+    """Returns whether the service has to be planned again when one of its dependencies changes."""
     return is_gated(service) or (is_active(service) and any(_runs_again(service)))
 
 
 def waits_for(service: Service, find: Find) -> str:
-    """Says what the tasks of a gated service are held for, or what the update of any other service waits for.
-    Empty once everything is there."""
+    """Returns a text such as ``waiting for db to be healthy``, or an empty string if no dependency is awaited.
+
+    All dependencies count while the service's tasks are still held for them. Later only jobs that must complete
+    count, because an update waits for them to run again.
+    """
     dependencies = service.spec.pyswarm.depends_on
     if not is_gated(service):
         dependencies = tuple(d for d in _runs_again(service) if find(d.service) is not None)
@@ -38,18 +42,27 @@ def waits_for(service: Service, find: Find) -> str:
 
 
 def is_met(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> bool:
-    """Whether the service, with all its tasks on record, has reached the condition."""
+    """Returns whether ``service``, which is depended on, has reached the dependency's condition.
+
+    ``tasks`` are all stored tasks of that service.
+    """
     there, wanted = _count(dependency, service, tasks)
     return there >= wanted
 
 
 def _runs_again(service: Service) -> Iterator[Dependency]:
-    """The jobs for whose next run an update waits. A rollback does not wait: the previous spec did not need it."""
+    """Yields the dependencies on jobs that must complete, for which an update of the service waits.
+
+    Yields none during a rollback, because the previous spec did not need the jobs' new runs.
+    """
     if not is_going_back(service):
         yield from (d for d in service.spec.pyswarm.depends_on if d.condition == "completed")
 
 
 def _missing(dependency: Dependency, find: Find) -> str:
+    """Describes an unmet dependency, as in ``db to be healthy (0 of 1 tasks)``; returns an empty string if it is
+    met.
+    """
     name = dependency.service
     found = find(name)
     if found is None:
@@ -66,7 +79,7 @@ def _missing(dependency: Dependency, find: Find) -> str:
 
 
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
-    """How many slots meet the condition, and how many have to."""
+    """Returns how many slots of ``service`` meet the dependency's condition, and how many must meet it."""
     iteration = service.job_status.job_iteration.index if service.job_status is not None else None
     if service.spec.mode.is_job:
         tasks = [t for t in tasks if t.job_iteration == iteration]
@@ -80,7 +93,7 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
     else:
         there = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
     if service.spec.mode.is_global:
-        # The slots are known only from the tasks there are. With none yet, one is waited for.
+        # A global service's slots are known only from its tasks. If it has no task yet, one task is awaited.
         known = {t.slot_key for t in tasks if t.is_wanted or t.status.state is TaskState.COMPLETE}
         return len(there & known), max(len(known), 1)
     wanted = service.spec.replicas

@@ -8,13 +8,19 @@ from pyswarm.manager.tasks.orchestrator.dirty import is_clean
 
 
 def domain_port_of(service: Service) -> int | None:
-    """The ``domain_port`` of a new task."""
+    """Returns the port on which the service's new tasks serve its domains, or None if it has no domains.
+
+    The port 0 stands for the port that the image exposes.
+    """
     return service.endpoint.domain_port if service.endpoint.domains else None
 
 
 def plan_domain_port(service: Service, tasks: Iterable[Task], nodes: Mapping[str, Node]) -> tuple[Step, ...]:
-    """Gives tasks their service's ports and protocol. One that an update has yet to replace keeps its own, with
-    which it still listens."""
+    """Returns the steps that give the tasks their service's current HTTP ports and protocol for its domains.
+
+    A task that an update has yet to replace keeps its old values, because it still listens with them. That
+    exception does not apply when the service gets its first domain or loses its last.
+    """
     port, target = domain_port_of(service), service.endpoint.domain_target
     return tuple(
         Step(service, (SetDomainPort(task, port, target),))

@@ -1,8 +1,10 @@
 """Plans a global service or a global job: one task on each node that fits.
 
-Each node is a slot of its own. It fits when it is ready, takes tasks and meets the service's constraints. A node
-that is down, drained, removed or no longer meets the constraints loses its task. One that is paused, or whose
-state is not known yet, keeps its task and gets no new one.
+- Each node is a slot of its own.
+- A node fits when it is ready and active, meets the service's constraints, and can run its image.
+- A node that is down, drained, removed or no longer meets the constraints loses its task. A task that may still be
+  running on a node that is down stays.
+- A node that is paused, or whose state is not known yet, keeps its task and gets no new task.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,7 +18,7 @@ from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclud
 
 
 def plan_global(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
-    """The steps that bring the service closer to its spec, for all nodes."""
+    """Returns the plan that brings a global service closer to its spec, on all nodes."""
     failure = begin_update(planning, tasks)
     slots = _slots(planning, tasks, planning.nodes)
     # An update leaves out nodes that are paused.
@@ -30,8 +32,11 @@ def plan_global(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
 
 
 def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str]) -> Plan | None:
-    """The plan for these nodes of a calm service; ``tasks`` are all their tasks. Returns None if the whole service
-    has to be planned."""
+    """Returns the plan for only these nodes of a global service, or None if the whole service has to be planned.
+
+    The service must have been calm, which means that it matched its spec. ``tasks`` are all its tasks on these
+    nodes.
+    """
     begin_update(planning, tasks)
     slots = _slots(planning, tasks, node_ids)
     if not is_calm(planning, [slot for slot in slots if slot.is_open]):
@@ -42,7 +47,10 @@ def plan_nodes_only(planning: PlanContext, tasks: Sequence[Task], node_ids: Iter
 
 
 def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
-    """The slots of a job's present run, for all nodes; ``former`` are the tasks of earlier runs."""
+    """Plans the current run of a global job, and returns the planned slot of each node.
+
+    ``tasks`` belong to the current run, and ``former`` to earlier runs.
+    """
     slots = _slots(planning, tasks, planning.nodes, former)
     for slot in slots:
         slot.promote()
@@ -52,7 +60,10 @@ def plan_global_job(planning: PlanContext, tasks: Sequence[Task], former: Sequen
 def _slots(
     planning: PlanContext, tasks: Sequence[Task], node_ids: Iterable[str], former: Sequence[Task] = ()
 ) -> list[PlannedSlot]:
-    """The slots of these nodes and of those that have tasks, with a new task wherever one is missing."""
+    """Returns a planned slot for each of these nodes and for each node that has tasks.
+
+    A new task is planned on each node that lacks a task and can take it.
+    """
     members: dict[str, list[Task]] = {node_id: [] for node_id in node_ids}
     for task in tasks:
         members.setdefault(task.node_id, []).append(task)

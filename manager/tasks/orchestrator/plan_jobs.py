@@ -15,7 +15,7 @@ from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext, PlannedSl
 
 
 def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
-    """The steps that bring the job closer to its end; none when it only has to be waited for."""
+    """Returns the plan that removes the tasks of a job's earlier runs, and advances its current run."""
     present, former = by_run(planning.service, tasks)
     removals = tuple(
         Step(planning.service, (act.ChangeTask(t, TaskState.REMOVE, t.stop_reason or act.NEXT_RUN),))
@@ -26,23 +26,30 @@ def plan_job(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
 
 
 def by_run(service: Service, tasks: Sequence[Task]) -> tuple[list[Task], list[Task]]:
-    """The tasks of the job's present run, and those of earlier ones."""
+    """Splits a job's tasks into the tasks of its current run and the tasks of earlier runs."""
     iteration = service.job_status.job_iteration.index if service.job_status is not None else 0
     present = [t for t in tasks if (t.job_iteration or 0) == iteration]
     return present, [t for t in tasks if (t.job_iteration or 0) != iteration]
 
 
 def run_steps(planning: PlanContext, present: Sequence[Task], former: Sequence[Task]) -> tuple[Step, ...]:
-    """The steps for the slots of the present run."""
+    """Returns the steps that advance a job's current run. ``present`` are its tasks, ``former`` those of earlier
+    runs.
+    """
     plan_slots = plan_global_job if planning.service.spec.mode.is_global else _replicated_job
     return steps_of(planning.service, plan_slots(planning, present, former))
 
 
 def _replicated_job(planning: PlanContext, tasks: Sequence[Task], former: Sequence[Task]) -> Sequence[PlannedSlot]:
+    """Plans the current run of a replicated job, and returns the planned slots.
+
+    New tasks fill the lowest slots that have not completed, as many at once as ``max_concurrent`` allows.
+    """
     spec = planning.service.spec
     earlier = grouped(former)
     slots: dict[int, PlannedSlot] = {}
-    #: Most slots of a job with many completions are here, and need no decision.
+    #: The numbers of the slots whose only task has completed. In a job with many completions these are most slots,
+    #: and they need no decision.
     completed: set[int] = set()
     for number, members in grouped(tasks).items():
         if len(members) == 1 and members[0].status.state is TaskState.COMPLETE:

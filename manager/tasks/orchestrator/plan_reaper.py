@@ -1,9 +1,13 @@
 """Decides which task records are no longer needed. Pure.
 
-A record is deleted only when its task has ended, or was never placed. A task on a node that is down may still run,
-so its record keeps its address reserved. After a day the task is given up. Exceptions are a container that a user
-attached to a network, a task that keeps running while only its engine is unreachable, and a task whose data the
-slot's next task waits for.
+- A record is deleted only when its task has ended, or was never placed.
+- A task of a removed service or slot is deleted as soon as the first rule allows.
+- Other ended tasks stay as their slot's history, up to the swarm's task history limit. ``_too_old`` lists the
+  exceptions.
+- A task on a node that is down may still run, so its record stays and keeps its address reserved.
+- The task is marked as orphaned when its node is removed, or has been down for a day.
+- Three kinds of task are not orphaned after that day: a container that a user attached to a network, a task that
+  keeps running while only its engine is unreachable, and a task whose data the slot's next task waits for.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,17 +18,19 @@ from pyswarm.manager.resources.volume_records.mounts import finds_data
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Step
 
-#: After this long, tasks on a node that is down are given up.
+#: How long a node must be down before its tasks are marked as orphaned.
 ORPHAN_AFTER_S = 24 * 3600.0
-#: At most so many restarts of a slot are kept and counted within the window of a restart policy.
+#: The most restarts of a slot that are kept, and so counted, within the window of a restart policy.
 MAX_COUNTED = 100
-#: The container of an ended task keeps its image on the host. So in a Compose project, a slot's history goes back
-#: only so many images.
+#: How many different images a slot's history may span in a Compose project. The container of an ended task keeps
+#: its image on the host.
 MAX_IMAGES = 3
 
 
 def lost_at_s(node: Node) -> float | None:
-    """When the tasks on a node are given up if it stays down; None if it is not down."""
+    """Returns the time at which the node's tasks are orphaned if it stays down, or None if the node is not
+    down.
+    """
     if node.status.state is not NodeState.DOWN:
         return None
     return (node.status.since or node.updated_at).timestamp() + ORPHAN_AFTER_S
@@ -37,7 +43,11 @@ def plan_reap(
     history_limit: int,
     now_s: float,
 ) -> tuple[Step, ...]:
-    """The steps for the tasks of one slot. At most ``history_limit`` records stay; all do if it is below 0."""
+    """Returns the steps that delete one slot's unneeded task records, and mark its lost tasks as orphaned.
+
+    The slot's history is cut down to ``history_limit`` records, except for records that are still needed. A
+    negative limit keeps the whole history.
+    """
     steps: list[Step] = []
     kept: list[Task] = []
     for task in tasks:
@@ -55,7 +65,11 @@ def plan_reap(
 
 
 def _given_up(task: Task, service: Service | None, nodes: Mapping[str, Node], now_s: float) -> str:
-    """Why the end of the task will never be reported; empty if it may be."""
+    """Returns the reason for marking the task as orphaned now, or an empty string if it is not to be marked.
+
+    A task that has not ended is orphaned if its node was removed or has been down for a day, because the node will
+    not report the task's end. The module's rules list the exceptions.
+    """
     if not task.is_placed or task.status.state.ended:
         return ""
     node = nodes.get(task.node_id)
@@ -72,6 +86,11 @@ def _given_up(task: Task, service: Service | None, nodes: Mapping[str, Node], no
 
 
 def _is_over(task: Task, service: Service | None) -> bool:
+    """Returns whether the task's record can be deleted regardless of the history limit.
+
+    That is so if the task has ended and its service or slot was removed, or if it was never placed and is no
+    longer wanted.
+    """
     unwanted = service is None or task.desired_state is TaskState.REMOVE
     if not task.is_placed:
         return unwanted or not task.is_wanted
@@ -79,18 +98,22 @@ def _is_over(task: Task, service: Service | None) -> bool:
 
 
 def _of_removed_node(kept: Sequence[Task], service: Service, nodes: Mapping[str, Node]) -> Sequence[Task]:
-    """The ended tasks of a global service whose slot, a node, is gone. No later task would displace them. Those of
-    a job go with its next run."""
+    """Returns the ended tasks of a global service whose node was removed, unless they have data that is still
+    needed.
+
+    No later task would push these records out of the history. Returns nothing for a job, whose tasks are removed
+    by its next run.
+    """
     if service.spec.mode.everywhere is None:
         return ()
     return [t for t in kept if t.node_id not in nodes and t.status.state.ended and not finds_data(service.spec, t)]
 
 
 def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: float) -> Sequence[Task]:
-    """The oldest ended tasks above the limit.
+    """Returns the oldest ended tasks of a slot that exceed the history limit, and can be deleted.
 
-    The newest task always stays: it represents its slot if the restart policy does not replace it. The one that
-    completed in a job's present run stays too. So do the restarts that the restart policy still has to count.
+    The newest task always stays, because it represents its slot if the restart policy does not replace it. A task
+    that completed in a job's current run stays too. So do the restarts that the restart policy still has to count.
     """
     ordered = sorted(kept, key=lambda t: (t.created_at, t.id))
     if PROJECT_LABEL in service.spec.labels:
@@ -103,7 +126,10 @@ def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: 
 
 
 def _of_recent_images(ordered: Sequence[Task]) -> int:
-    """How many of the newest records have the last ``MAX_IMAGES`` images."""
+    """Returns how many of the newest tasks use no more than ``MAX_IMAGES`` different images between them.
+
+    ``ordered`` has the oldest task first.
+    """
     images: set[tuple[str, str]] = set()
     for count, task in enumerate(reversed(ordered)):
         images.add((task.spec.container_spec.image, task.image_key))
@@ -113,7 +139,10 @@ def _of_recent_images(ordered: Sequence[Task]) -> int:
 
 
 def _counted(ordered: Sequence[Task], policy: RestartPolicy, now_s: float) -> int:
-    """How many of the newest records the restart policy still needs, including the last one."""
+    """Returns how many of a slot's newest records must stay so that the restart policy can count recent restarts.
+
+    Returns 0 unless the policy has both a maximum of attempts and a window.
+    """
     if not policy.max_attempts or not policy.window_ns:
         return 0
     since_s = now_s - policy.window_ns / SECOND_NS
@@ -122,7 +151,7 @@ def _counted(ordered: Sequence[Task], policy: RestartPolicy, now_s: float) -> in
 
 
 def _completed(task: Task, service: Service) -> bool:
-    """Whether the task completed in the job's present run. Without its record the slot would run once more."""
+    """Returns whether the task completed in the job's current run. Without its record the slot would run again."""
     status = service.job_status
     return (
         task.status.state is TaskState.COMPLETE

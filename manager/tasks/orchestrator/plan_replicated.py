@@ -1,8 +1,11 @@
 """Plans a replicated service from its tasks, the nodes and the time.
 
-Slots are numbered from 1, and as many are alive as the service has replicas. A slot is alive when it has a task
-that is to run, or one that ended and is not restarted. Everything that is done to one slot is one step, so that a
-replacement is never stored unless the task that it replaces is ended too.
+- Slots are numbered from 1, and as many are alive as the service has replicas.
+- A slot is alive when it has a task that is to run, or a task that ended and is not restarted.
+- Scaling up fills the lowest free slots. Scaling down first removes slots without a node, then slots on the nodes
+  that have the most.
+- All changes of one slot are one step, so that a replacement is never stored without the stop of the task that it
+  replaces.
 """
 
 from collections import Counter
@@ -20,7 +23,9 @@ from pyswarm.manager.tasks.orchestrator.plan_update import begin_update, conclud
 
 
 def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
-    """The steps that bring the service closer to its spec; none when it is as it should be."""
+    """Returns the plan that brings a replicated service closer to its spec: scaling, restarts, updates and
+    drains.
+    """
     service = planning.service
     failure = begin_update(planning, tasks)
     slots = {number: PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()}
@@ -43,8 +48,11 @@ def plan_replicated(planning: PlanContext, tasks: Sequence[Task]) -> Plan:
 
 
 def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None:
-    """The plan for some slots of a calm service; ``tasks`` are all their tasks. Returns None if the whole service
-    has to be planned."""
+    """Returns the plan for only some slots of a replicated service, or None if the whole service has to be
+    planned.
+
+    The service must have been calm, which means that it matched its spec. ``tasks`` are all tasks of these slots.
+    """
     begin_update(planning, tasks)
     slots = [PlannedSlot(planning, number, members) for number, members in grouped(tasks).items()]
     if not all(slot.alive for slot in slots) or not is_calm(planning, slots):
@@ -55,14 +63,21 @@ def plan_slots_only(planning: PlanContext, tasks: Sequence[Task]) -> Plan | None
 
 
 def is_calm(planning: PlanContext, slots: Sequence[PlannedSlot]) -> bool:
-    """No update is under way or due, nothing waits for other services, and no task waits to leave its node."""
+    """Returns whether the service is in a steady state, in which each slot can be planned by itself.
+
+    That is so if no update is under way or due, nothing waits for other services, and no task is being moved or
+    waits to leave a drained node.
+    """
     if planning.waits_for or is_active(planning.service):
         return False
     return not any(slot.is_dirty() or slot.leaving or slot.successor or move_among(slot.wanted) for slot in slots)
 
 
 def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
-    """Stops the old task of a move once the new one runs, or the new one if it is outdated or late."""
+    """Ends a slot's rebalancing move by stopping the old task once the new task is serving.
+
+    Stops the new task instead if its spec is outdated or it has not started in time.
+    """
     if (move := move_among(slot.wanted)) is None:
         return
     timeout_s = move.timeout_s(planning.service)
@@ -76,9 +91,12 @@ def _finish_move(planning: PlanContext, slot: PlannedSlot) -> None:
 
 
 def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Counts the room on the nodes. If there is too little for new tasks to run beside those that they replace,
-    some old tasks end first, as the new ones would wait for ever."""
-    # A successor needs no room of its own, as it can take that of the task that it replaces.
+    """Counts the room under the service's maximum of replicas per node, and stops old tasks if room is short.
+
+    The count is stored in ``planning.room``. Without the stops, new tasks that should run beside the tasks they
+    replace would wait forever.
+    """
+    # A successor needs no room of its own, because it can take the room of the task that it replaces.
     wanted = [task for slot in slots for task in slot.wanted if not task.replaces or task is not slot.successor]
     created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
     planning.room = count_room(planning.service, planning.fitness, planning.nodes, wanted, created)
@@ -88,8 +106,10 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 
 
 def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Starts replacements for tasks on nodes that are drained start-first, as many at once as the service's
-    updates replace."""
+    """Creates replacements for the tasks on nodes that are drained start-first.
+
+    The service's update parallelism limits how many tasks are replaced at once.
+    """
     for slot in slots:
         _limit_wait(planning, slot)
     waiting = [slot for slot in slots if slot.waits_to_leave]
@@ -103,20 +123,23 @@ def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 
 
 def _limit_wait(planning: PlanContext, slot: PlannedSlot) -> None:
-    """Stops a task on a drained node if its replacement does not start."""
+    """Stops the slot's task on a drained node if its replacement has not started in time."""
     for old in list(slot.leaving):
         for new in [task for task in slot.wanted if task not in slot.leaving][:1]:
             due_s = planning.past_s(new.created_at) + patience_s(planning.service, old, new)
             if planning.now_s >= due_s:
                 slot.stop(old, f"{act.NODE_DRAINED} ({NOT_REPLACED})", planning.node_name(old))
             else:
-                # The scheduler's refusal causes no plan.
+                # The scheduler's refusal of a task does not trigger a plan, so an unplaced task is polled.
                 planning.wake_at(due_s if new.is_placed else min(due_s, planning.now_s + POLL_S))
 
 
 def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) -> None:
-    """Creates tasks in the lowest free slots. Where a former task still stops, the new one waits for it. The
-    slots of a service that was stopped come first, as they have its data."""
+    """Creates tasks in ``missing`` free slots, the lowest numbers first.
+
+    The slots that the service used before it was stopped take precedence, because they have its data. If a slot's
+    former task is still stopping, the new task waits for it.
+    """
     stopped = (act.SERVICE_STOPPED, act.SERVICE_STARTED)
     former = [s for s in slots.values() if not s.alive and s.tasks and s.tasks[-1].stop_reason in stopped]
     for each in sorted(former, key=lambda s: s.number)[:missing]:
@@ -134,8 +157,11 @@ def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) ->
 
 
 def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
-    """Picks the slots to remove: those without a node first, then those on the nodes with the most of them; of
-    these the ones that do not run yet, then the highest numbers."""
+    """Returns the ``excess`` slots to remove when a service is scaled down.
+
+    Slots without a node go first, then slots on the nodes that have the most. Among equals, slots that do not run
+    yet go first, then the highest numbers.
+    """
     copies: Counter[str] = Counter()
     ranked: list[tuple[bool, int, bool, int, PlannedSlot]] = []
     for slot in sorted(alive, key=lambda s: (not s.is_running, s.number)):
@@ -147,6 +173,7 @@ def _to_remove(alive: Sequence[PlannedSlot], excess: int) -> list[PlannedSlot]:
 
 
 def _node_of(slot: PlannedSlot) -> str:
+    """Returns the ID of the slot's node, preferring that of a running task; empty if no wanted task is placed."""
     placed = [t for t in slot.wanted if t.is_placed]
     running = [t for t in placed if t.status.state is TaskState.RUNNING]
     return (running or placed)[0].node_id if placed else ""

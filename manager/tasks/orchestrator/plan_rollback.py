@@ -1,5 +1,13 @@
-"""The states of an update, and what happens when it fails: it pauses, or the service goes back to its previous
-spec. A rollback is an update too, with a configuration of its own. Pure."""
+"""The states of a rolling update, and the rules for pausing it and for rolling it back. Pure.
+
+- A failed update pauses. It is rolled back instead if its failure action is ``rollback``, or if it only brings new
+  versions of secrets and configs.
+- A rollback is an update to the previous spec, with its own configuration. A failed rollback pauses, and is never
+  rolled back.
+- A paused update or rollback stays paused until the service is changed. Scaling and relabelling do not resume it.
+- A change of the service makes its current spec the previous spec. The exception is a spec that may be bad (see
+  ``trial.py``): scaling, resuming or forcing does not make that spec the target of a rollback.
+"""
 
 from datetime import datetime
 from typing import Final
@@ -18,47 +26,60 @@ ROLLBACK_STARTED: Final = "rollback_started"
 ROLLBACK_PAUSED: Final = "rollback_paused"
 ROLLBACK_COMPLETED: Final = "rollback_completed"
 MANUALLY: Final = "manually requested rollback"
-#: Begins the cause in the message of an update that has missed its deadline.
+#: The text with which the cause begins in the message of an update that has missed its progress deadline.
 NO_PROGRESS: Final = ": no task came up for "
 
 
 def is_active(service: Service) -> bool:
-    """Whether an update or a rollback is under way."""
+    """Returns whether an update or a rollback of the service is under way, and not paused."""
     return _state(service) in (UPDATING, ROLLBACK_STARTED)
 
 
 def is_halted(service: Service) -> bool:
-    """Whether an update or a rollback stopped half-way. It stays so until somebody changes the service."""
+    """Returns whether an update or a rollback of the service is paused. It stays paused until the service is
+    changed.
+    """
     return _state(service) in (PAUSED, ROLLBACK_PAUSED)
 
 
 def config_of(service: Service) -> UpdateConfig:
-    """The configuration of the update or rollback that is under way, or of the update that would begin now."""
+    """Returns the service's rollback configuration during a rollback, and otherwise its update configuration."""
     spec = service.spec
     config = spec.rollback_config if _state(service) == ROLLBACK_STARTED else spec.update_config
     return config or UpdateConfig()
 
 
 def monitor_s(config: UpdateConfig) -> float:
-    """For how long a new task is watched. This is longer than the delay, so that a failure stops the next task."""
+    """Returns how many seconds an update watches a new task for failure.
+
+    The period is always longer than the delay between tasks, so that a failure is noticed before the next task is
+    replaced.
+    """
     watched_ns = config.monitor_ns if config.delay_ns < config.monitor_ns else config.delay_ns + SECOND_NS
     return watched_ns / SECOND_NS
 
 
 def is_going_back(service: Service) -> bool:
-    """Whether a rollback is under way."""
+    """Returns whether a rollback of the service is under way, and not paused."""
     return _state(service) == ROLLBACK_STARTED
 
 
 def started(at: datetime, waits_for: str = "") -> UpdateStatus:
-    """The status of an update that begins, or that begins once the services it waits for are there."""
+    """Returns the status of an update that begins at ``at``.
+
+    ``waits_for`` is added to the message, and says which other services the update waits for.
+    """
     message = f"update in progress{': ' if waits_for else ''}{waits_for}"
     return UpdateStatus(state=UPDATING, started_at=at, message=message)
 
 
 def with_new_deadline(service: Service, at: datetime) -> Service:
-    """The service once its tasks have their data back. An update that has waited for that has its whole time
-    again, also if it was paused for missing its deadline."""
+    """Returns the service with the progress deadline of its update restarted at ``at``.
+
+    Call it when the service's tasks have their data back, because the update may have waited for that data. An
+    update or rollback that was paused for missing its deadline is resumed. A service with neither such a pause nor
+    an update under way is returned unchanged.
+    """
     status = service.update_status
     if status is None or not (status.state == UPDATING or (is_halted(service) and NO_PROGRESS in status.message)):
         return service
@@ -67,19 +88,20 @@ def with_new_deadline(service: Service, at: datetime) -> Service:
 
 
 def waited_for(service: Service) -> str:
-    """What the update waits for, according to its status; empty if for nothing."""
+    """Returns the part of the update's status message that says what it waits for, or an empty string."""
     status = service.update_status
     return status.message.partition(": ")[2] if status is not None and status.state == UPDATING else ""
 
 
 def rolling_back(at: datetime, message: str = MANUALLY) -> UpdateStatus:
-    """The status of a rollback that begins; ``message`` says why."""
+    """Returns the status of a rollback that begins at ``at``. ``message`` says why."""
     return UpdateStatus(state=ROLLBACK_STARTED, started_at=at, message=message)
 
 
 def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
-    """The service with another spec, for which nothing was done yet. Its present spec and credentials become the
-    previous ones."""
+    """Returns the service with a new spec and no update status. Its current spec and credentials become the
+    previous.
+    """
     return replace(
         service,
         spec=spec,
@@ -93,10 +115,11 @@ def replaced_spec(service: Service, spec: ServiceSpec) -> Service:
 
 
 def _dependencies_met(service: Service, spec: ServiceSpec) -> datetime | None:
-    """When everything was there that the service's next spec depends on; None if that is still to come.
+    """Returns when the dependencies of the service's next ``spec`` were met, or None if they must still be
+    awaited.
 
-    This holds once and for all. It is also remembered for the previous spec, so that a rollback does not wait for
-    what the present spec waits for. A job waits again each time.
+    Dependencies that were met once stay met. That is also remembered for the previous spec, so that a rollback
+    does not wait for the current spec's dependencies. A job waits again for each run.
     """
     wanted, before = spec.pyswarm.depends_on, service.previous_spec
     if spec.mode.is_job:
@@ -109,9 +132,13 @@ def _dependencies_met(service: Service, spec: ServiceSpec) -> datetime | None:
 
 
 def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
-    """The service with the spec that a user gives it. Scaling and relabelling do not touch an update or a rollback
-    that is under way or paused; any other change begins a new update. ``on_trial`` is the result of
-    ``trial.is_on_trial`` for the present spec."""
+    """Returns the service after an update to ``spec``, with its previous spec and update status set accordingly.
+
+    Scaling and relabelling do not affect an update or a rollback that is under way or paused. Any other change
+    begins a new update. ``on_trial`` is the result of ``trial.is_on_trial``, and says that the current spec is not
+    yet known to work. A change that asks for the same tasks then keeps the previous spec as the target of a
+    rollback.
+    """
     present, changed = service.spec, replaced_spec(service, spec)
     if is_aside(spec, present) and (is_active(service) or is_halted(service)):
         changed = replace(changed, spec_version=service.spec_version, update_status=service.update_status)
@@ -119,9 +146,9 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
     if before is None or not on_trial or not _wants_same_tasks(spec, present):
         return changed
     if changed.has_new_build and not is_halted(service):
-        # A new build counts as another image, unless the present one is known to fail.
+        # A new build counts as another image, unless the current build is known to fail.
         return changed
-    # The present spec may be bad, so this change must not make it the one to go back to.
+    # The current spec may be bad, so this change must not make it the target of a rollback.
     if spec.mode != present.mode:
         before = replace(before, mode=spec.mode)
     return replace(
@@ -133,24 +160,30 @@ def updated(service: Service, spec: ServiceSpec, *, on_trial: bool) -> Service:
 
 
 def is_aside(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Whether a new spec only scales or relabels the service."""
+    """Returns whether ``spec`` differs from the ``present`` spec, but only in its scale or its labels."""
     return spec != present and replace(spec, labels=present.labels, mode=present.mode) == present
 
 
 def _wants_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
-    """Whether the two specs want the same tasks, whatever their forced updates and versions of files."""
+    """Returns whether two service specs ask for equivalent tasks and the same endpoint.
+
+    The counter of forced updates and the versions of secrets and configs are ignored.
+    """
     template = replace(one.task_template, force_update=other.task_template.force_update)
     template = with_versions(template, followed(other.task_template))
     return means_same(template, other.task_template) and one.endpoint_spec == other.endpoint_spec
 
 
 def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
-    """The status of a completed update or rollback. ``failing`` is the number of slots without a running task."""
+    """Returns the status of a completed update or rollback.
+
+    ``failing`` is the number of slots whose failure was tolerated and that have no running task.
+    """
     back = _state(service) == ROLLBACK_STARTED
     message = "rollback completed" if back else "update completed"
     if back and service.update_status is not None:
-        # What no task records stays known: why the update made no progress, and which versions of secrets and
-        # configs the service keeps.
+        # The message keeps what no task records: why the update made no progress, and which versions of secrets
+        # and configs the service stays with.
         said = service.update_status.message
         message += "".join(said.partition(NO_PROGRESS if NO_PROGRESS in said else STAYS)[1:])
     if failing:
@@ -164,16 +197,17 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
 
 
 def cannot_roll_back(service: Service, why: str) -> UpdateStatus:
-    """The status of a service that cannot go back to its previous spec."""
+    """Returns the status of a rollback that is paused because the previous spec cannot be restored."""
     return UpdateStatus(state=ROLLBACK_PAUSED, started_at=started_at(service), message=f"rollback paused: {why}")
 
 
 def when_failed(service: Service, cause: str) -> act.SetUpdateStatus | act.RollBack:
-    """Applies the failure action to an update or a rollback that went wrong. ``cause`` ends the message.
+    """Returns the action for a failed update or rollback: pause it, or roll the service back.
 
-    A rollback is never rolled back, nor is a service without a previous spec. With the action ``continue`` this is
-    not called for failed tasks; when an update makes no progress, ``continue`` acts like ``pause``. An update that
-    only brings new versions of secrets and configs is always rolled back, as nobody may be there to look after it.
+    ``cause`` ends the status message. A rollback is never rolled back, nor is a service without a previous spec.
+    With the failure action ``continue`` this is not called for failed tasks; when an update makes no progress,
+    ``continue`` acts like ``pause``. An update that only brings new versions of secrets and configs is always
+    rolled back, because nobody may be watching it.
     """
     if _state(service) == ROLLBACK_STARTED:
         return _halt(service, ROLLBACK_PAUSED, f"rollback paused{cause}")
@@ -192,5 +226,5 @@ def _state(service: Service) -> str:
 
 
 def started_at(service: Service) -> datetime | None:
-    """When the present update or rollback began."""
+    """Returns when the service's latest update or rollback began, or None if its status does not say."""
     return service.update_status.started_at if service.update_status is not None else None

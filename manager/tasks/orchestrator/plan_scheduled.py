@@ -16,18 +16,21 @@ from pyswarm.manager.tasks.orchestrator.plan_jobs import by_run, run_steps
 from pyswarm.manager.tasks.orchestrator.plan_slots import PlanContext
 from pyswarm.manager.tasks.orchestrator.schedule import next_iteration, next_run_of
 
-#: For a restart policy without a limit, with which a failing run would never end.
+#: The maximum of restarts if the restart policy sets none. Without a limit, a failing run would never end.
 DEFAULT_MAX_ATTEMPTS = 2
-#: Timers do not notice when the clock is set, so it is read at least this often.
+#: The longest time between two readings of the wall clock, because timers do not notice when the clock is set.
 CLOCK_CHECK_S = 60.0
-#: A clock that goes back by more than this was wrong before, as cron assumes too. After less, no run is repeated.
+#: A clock that is set back by more than this was wrong before, as cron also assumes, and the next run is computed
+#: again. After a smaller step back, no run is repeated.
 CLOCK_CORRECTION = timedelta(hours=3)
 
 
 def plan_scheduled(
     planning: PlanContext, status: JobStatus, schedule: ScheduleStatus, tasks: Sequence[Task]
 ) -> Plan:
-    """The steps of the present run or, without one, the beginning of the next."""
+    """Returns the plan for a scheduled job: it advances or ends the current run, or begins the next run when
+    due.
+    """
     service = planning.service
     present, former = by_run(service, tasks)
     steps = tuple(Step(service, (action,)) for action in _retire(planning, former))
@@ -46,7 +49,11 @@ def plan_scheduled(
 
 
 def _when_idle(planning: PlanContext, status: JobStatus, schedule: ScheduleStatus) -> JobStatus | None:
-    """The next status of a job without a run; None if it has to wait."""
+    """Returns the new status of a scheduled job that is between runs, or None if the status stays as it is.
+
+    The new status begins the run that is due, or corrects the time of the next run after the clock was set back
+    far.
+    """
     spec, now, due = planning.service.spec, timestamp(planning.now_s), schedule.next_run
     if due is None:
         return None
@@ -59,7 +66,10 @@ def _when_idle(planning: PlanContext, status: JobStatus, schedule: ScheduleStatu
 
 
 def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.ChangeTask]:
-    """Makes the tasks of earlier runs history. In a slot that is gone, no later run would push them out."""
+    """Yields the actions that shut down the tasks of a job's earlier runs, which then stay as history.
+
+    A task whose slot no longer exists is removed instead, because no later run would push it out of the history.
+    """
     spec = planning.service.spec
     for task in former:
         has_slot = task.node_id in planning.nodes if spec.mode.is_global else task.slot <= spec.completions
@@ -70,7 +80,10 @@ def _retire(planning: PlanContext, former: Sequence[Task]) -> Iterator[act.Chang
 
 
 def _replace_outdated(planning: PlanContext, present: Sequence[Task]) -> Iterator[act.ChangeTask]:
-    """Ends the waiting tasks of an earlier spec. The update may have removed what they wait for."""
+    """Yields the actions that stop the current run's tasks that have an outdated spec and are unplaced or held.
+
+    The update may have removed what these tasks wait for.
+    """
     for task in present:
         is_waiting = not task.is_placed or task.desired_state is TaskState.READY
         if task.is_wanted and is_waiting and not planning.is_clean(task):
@@ -78,4 +91,5 @@ def _replace_outdated(planning: PlanContext, present: Sequence[Task]) -> Iterato
 
 
 def _is_over(planning: PlanContext, task: Task) -> bool:
+    """Returns whether the task has completed, or was told to stop and need not be waited for any longer."""
     return task.status.state is TaskState.COMPLETE or (not task.is_wanted and planning.has_stopped(task))

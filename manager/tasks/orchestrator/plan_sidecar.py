@@ -1,6 +1,7 @@
-"""Keeps a sidecar's tasks with those of its owner, whose network they use. Pure.
+"""Keeps a sidecar's tasks with the tasks of its owner, the service whose network namespace it uses. Pure.
 
-These steps come before all others of the service, and do not ask its restart policy: the task has not failed.
+These steps come before all other steps of the service. They ignore its restart policy, because the sidecar's task
+has not failed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,7 +15,11 @@ from pyswarm.manager.tasks.orchestrator.plan_slots import grouped
 
 
 def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> tuple[Step, ...]:
-    """``owners`` are the tasks of the services whose network the service or one of its tasks uses."""
+    """Returns the steps that replace a sidecar's tasks which lost their owner's network, or are in the wrong slot.
+
+    The owner is the service whose network namespace the sidecar uses. ``owners`` are the tasks of every service
+    whose namespace the sidecar's spec or one of its tasks names.
+    """
     if service.stopped is not None:
         return ()
     wanted = [task for task in tasks if task.is_wanted]
@@ -22,6 +27,9 @@ def plan_sidecar(service: Service, tasks: Sequence[Task], owners: Sequence[Task]
 
 
 def _replace_cut_off(service: Service, wanted: Sequence[Task], owners: Sequence[Task]) -> Iterator[Step]:
+    """Yields a step for each slot that stops the tasks whose network namespace is gone, and refills an empty
+    slot.
+    """
     alive = {task.id for task in owners if has_network(task)}
     slots: dict[int | str, list[Task]] = {}
     for task in wanted:
@@ -40,6 +48,9 @@ def _replace_cut_off(service: Service, wanted: Sequence[Task], owners: Sequence[
 
 
 def _is_cut_off(task: Task, alive: set[str]) -> bool:
+    """Returns whether a sidecar's task has lost its network. ``alive`` are the IDs of the tasks that provide
+    one.
+    """
     state = task.status.state
     # The agent shuts the task down without waiting for the managers.
     is_lost = state is TaskState.SHUTDOWN or (not state.ended and task.network_task_id not in alive)
@@ -47,7 +58,11 @@ def _is_cut_off(task: Task, alive: set[str]) -> bool:
 
 
 def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task]) -> Iterator[Step]:
-    """Scaling down removes any of a service's slots, so the two services may keep different ones."""
+    """Yields steps that move a sidecar from slot numbers that its owner service lacks to numbers that the owner
+    has.
+
+    Scaling down may remove any slots, so the two services can end up with different slot numbers.
+    """
     if service.spec.mode.is_job or service.spec.mode.is_global:
         return
     slots = grouped(task for task in tasks if task.desired_state is not TaskState.REMOVE)
@@ -61,6 +76,7 @@ def _follow_slots(service: Service, tasks: Sequence[Task], owners: Sequence[Task
 
 
 def _successor(service: Service, slot: int, last: Task, detail: str) -> act.CreateTask:
+    """Returns the action that creates a task in ``slot``, held until the task ``last`` has stopped."""
     return act.CreateTask(
         slot,
         TaskState.READY,

@@ -1,4 +1,19 @@
-"""Plans one slot of a service: which of its tasks keep running, which stop, and whether a new one is due."""
+"""Plans one slot of a service: which of its tasks keep running, which stop, and whether a new task is due.
+
+A slot is one replica, such as ``web.3``, which successive tasks fill. A task is *wanted* until it is told to stop.
+A *held* task has the desired state READY: its node prepares it, but does not start it.
+
+- A task that ends is replaced after the restart delay, unless the restart policy forbids that. A slot whose task
+  is not restarted is *settled*, and still counts as a replica.
+- A task that cannot stay on its node is replaced without a delay, whatever the restart policy says.
+- A task that may still run on a node that is down, and perhaps fits nowhere else, is stopped only once its
+  replacement is placed.
+- A new task is held until the slot's former task has ended. It does not wait for a node that is down or for a task
+  that hangs, unless it uses the same data.
+- In a start-first update or drain, the old task stops once the new task runs. In a stop-first update, the old task
+  stops once the new task, its *successor*, is prepared.
+- A slot of a job completes only once in each run.
+"""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
@@ -28,16 +43,16 @@ from pyswarm.manager.tasks.orchestrator.move import move_among
 from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
-#: For how many held tasks of one service the text about what they wait for is updated each second.
+#: How many held tasks of one service get a new ``waiting_for`` text each second, at most.
 HOLD_TEXTS_PER_S = 100
-#: A task that does not end is waited for this long after its grace period.
+#: How long after its stop grace period a task that has not ended counts as hanging.
 HANGS_AFTER_S = 60.0
 #: Why a task cannot run beside the one that it replaces.
 NO_ROOM = "no other node may have one more"
 
 
 class PlanContext:
-    """What one plan for one service is made from, and what the planning of its slots has found so far."""
+    """The inputs for planning one service, and the state that the planning of its slots shares."""
 
     def __init__(
         self,
@@ -64,35 +79,41 @@ class PlanContext:
         self._clean: dict[str, bool] = {}
         self.now_s = now_s
         self.leading_since_s = leading_since_s
-        #: The services that an update waits for, in words.
+        #: The text that says which services an update waits for; empty if none.
         self.update_waits_for = waits_for
-        #: The services that new tasks are held for, in words.
+        #: The text that says which services new tasks are held for; empty if none.
         self.waits_for = waits_for if is_gated(service) else ""
         self.paused = False
-        #: How many tasks may run beside those that they replace.
+        #: How many more tasks fit under the service's maximum of replicas per node.
         self.room = ServiceCapacity()
         self.wake_at_s: float | None = None
 
     def wake_at(self, at_s: float) -> None:
-        """Has the service planned again at that time, at the latest."""
+        """Requests that the service is planned again no later than ``at_s``."""
         self.wake_at_s = at_s if self.wake_at_s is None else min(self.wake_at_s, at_s)
 
     def is_clean(self, task: Task) -> bool:
-        """Whether the task is as the present spec wants it. Remembered, as an update asks several times."""
+        """Returns whether the task is up to date with the service's spec.
+
+        The result is cached, because an update asks several times.
+        """
         known = self._clean.get(task.id)
         if known is None:
             known = self._clean[task.id] = is_clean(self.service, task, self.nodes.get(task.node_id))
         return known
 
     def node_name(self, task: Task) -> str:
-        """The name of the task's node, or its id if the node is gone."""
+        """Returns the name of the task's node, or the node's ID if the node was removed."""
         node = self.nodes.get(task.node_id)
         return task.node_id if node is None else node.display_name
 
     def has_stopped(self, task: Task) -> bool:
-        """Whether the slot's next task may start: this one ended, was never placed, its node is gone or down, or
-        it hangs. A next task that uses the same data also waits for a node that is down and a task that hangs. For
-        a host port the scheduler makes it wait."""
+        """Returns whether the slot's next task no longer has to wait for this task.
+
+        That is so if the task has ended or was never placed, or its node was removed. It is also so if the node is
+        down or the task hangs, unless the next task uses the same data. Host ports are not considered here,
+        because the scheduler makes the next task wait for them.
+        """
         if task.status.state.ended or not task.is_placed:
             return True
         node = self.nodes.get(task.node_id)
@@ -103,8 +124,12 @@ class PlanContext:
         return node.status.state is NodeState.DOWN or self._hangs(task, node)
 
     def _hangs(self, task: Task, node: Node) -> bool:
-        """Whether the task should have ended long ago. A process that waits for a file server that is gone cannot
-        be ended, and an engine that hangs cannot be asked."""
+        """Returns whether the task is ``HANGS_AFTER_S`` past its stop grace period. If not, requests a plan for
+        that time.
+
+        A process that waits for a lost file server cannot be killed, and an engine that hangs cannot be asked to
+        stop it.
+        """
         if task.is_wanted:
             told_s = self.now_s  # by this plan
         else:
@@ -117,22 +142,29 @@ class PlanContext:
         return False
 
     def running_since_s(self, task: Task) -> float:
-        """When a running task began to run, or its last change if that was not recorded, which is never too
-        early."""
+        """Returns when a running task began to run.
+
+        If that was not recorded, returns the time of the task's last change, which is never too early.
+        """
         return self.past_s(task.status.running_since or task.updated_at)
 
     def past_s(self, at: datetime) -> float:
-        """The time ``at`` by this leader's clock. A time in the future was recorded by an earlier leader with
-        another clock, so it counts as the moment when this one took over."""
+        """Converts a stored time to Unix seconds that are not in the future.
+
+        A time in the future was recorded by an earlier leader with another clock, so it counts as the moment when
+        this leader took over.
+        """
         return at.timestamp() if at <= timestamp(self.now_s) else self.leading_since_s
 
 
 class PlannedSlot:
-    """A slot, and what the plan does to it.
+    """One slot (replica) of a service during planning: its tasks, and the actions that the plan takes on them.
 
-    ``tasks`` are all tasks on record, oldest first. ``wanted`` are those that go on once ``actions`` are carried
-    out, and ``created`` is the new task, if any. A global service has a slot for each node, with its ``node_id``
-    and the ``number`` 0. ``former`` are tasks of a job's earlier runs, for whose end a new task waits.
+    Creating the object already plans the slot's restarts and its reaction to lost nodes. ``tasks`` are all stored
+    tasks, oldest first. ``wanted`` are the tasks that are still to run once ``actions`` are carried out, and
+    ``created`` is the action that creates a new task, if any. A global service has a slot for each node, with that
+    ``node_id`` and the ``number`` 0. ``former`` are tasks of a job's earlier runs, which must end before a new
+    task starts.
     """
 
     # A plan of a large service makes many slots.
@@ -159,7 +191,7 @@ class PlannedSlot:
         self._former = former
         self._is_open = not node_id or planning.fitness.is_open(planning.nodes.get(node_id))
         self.wanted: list[Task] = []
-        #: Tasks that may still run on a node that is down. They go on until another node has taken the next task.
+        #: Tasks that may still run on a node that is down. They are stopped only once the replacement is placed.
         self._away: list[Task] = []
         #: Tasks in ``wanted`` that leave a drained node, and end as soon as another task of the slot runs.
         self.leaving: list[Task] = []
@@ -169,7 +201,7 @@ class PlannedSlot:
         self.created: act.CreateTask | None = None
         #: Whether the slot's last task ended and is not restarted.
         self.settled = False
-        #: Whether an update's new task ended and is not restarted, so that the old task goes on.
+        #: Whether an update's new task ended and is not restarted, so that the old task keeps running.
         self.gave_up = False
         self._examine()
 
@@ -185,7 +217,9 @@ class PlannedSlot:
 
     @property
     def alive(self) -> bool:
-        """Whether the slot counts as one of the replicas."""
+        """Whether the slot counts as one of the replicas: it has a task that is to run, or is not to be
+        restarted.
+        """
         return bool(self.wanted) or self.created is not None or self.settled
 
     @property
@@ -195,7 +229,9 @@ class PlannedSlot:
 
     @property
     def successor(self) -> Task | None:
-        """The task that a stop-first update has made, for as long as the one that it replaces goes on."""
+        """The held task that a stop-first update has created, while the task that it replaces is still wanted;
+        else None.
+        """
         if len(self.wanted) < 2:
             return None
         ids = {task.id for task in self.wanted}
@@ -203,19 +239,23 @@ class PlannedSlot:
 
     @property
     def lacks_address(self) -> bool:
-        """Whether its task waits for an address, which only a task of another slot can release."""
+        """Whether the slot's task waits for a network address that only a task of another slot can release."""
         return any(task.waits_for_address for task in self.wanted) and self._stopping() is None
 
     def stop(self, task: Task, why: str, detail: str = "") -> None:
-        """Ends one of the wanted tasks."""
+        """Adds the action that shuts down one of the slot's wanted tasks, with ``why`` as its stop reason."""
         self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, why, detail))
         self.wanted.remove(task)
         if task in self.leaving:
             self.leaving.remove(task)
 
     def create(self, reason: str, delay_s: float = 0.0, *, detail: str = "", replaces: str = "") -> None:
-        """Makes a task. It is held while the slot's former task still stops, for ``delay_s``, and for other
-        services. The task that it ``replaces`` is stopped only once it is prepared."""
+        """Adds the action that creates a new task in the slot.
+
+        The task is held while the slot's former task is still stopping or may still run, for ``delay_s``, and
+        while it waits for other services. ``replaces`` is the ID of a running task that is stopped only once the
+        new task is prepared.
+        """
         waits_for, stopping = self._planning.waits_for, self._stopping()
         held_for = waits_for
         if not held_for and self._away:
@@ -237,7 +277,7 @@ class PlannedSlot:
             self._planning.wake_at(self._planning.now_s + delay_s)
 
     def promote(self) -> None:
-        """Lets held tasks run if nothing holds them any more."""
+        """Adds the actions that start the slot's held tasks, if they have nothing more to wait for."""
         held = [task for task in self.wanted if task.desired_state is TaskState.READY]
         if not held or self._away or self._stopping() is not None:
             return
@@ -253,8 +293,11 @@ class PlannedSlot:
                 self.actions.append(act.ChangeTask(task, self._planning.goal))
 
     def hand_over(self, *, start_first: bool) -> bool:
-        """Stops the running task if its successor can start as soon as it has ended, or needs its address. With
-        ``start_first`` a prepared successor starts beside it instead. Returns whether it did either."""
+        """Stops the slot's running task once its successor is prepared, or needs the running task's address.
+
+        With ``start_first`` a prepared successor is started beside the running task instead. Returns whether
+        either action was planned.
+        """
         successor = self.successor
         if successor is None:
             return False
@@ -273,8 +316,10 @@ class PlannedSlot:
         return True
 
     def _go_on_waiting(self, task: Task) -> None:
-        """Updates the text that says what a held task waits for. It changes often, so a large service does this
-        less frequently."""
+        """Updates the text that says which services a held task waits for.
+
+        The text changes often, so it is updated once a second at most, and less often in a large service.
+        """
         text = self._planning.waits_for
         if task.waiting_for == text:
             return
@@ -286,6 +331,7 @@ class PlannedSlot:
             self.actions.append(act.WaitFor(task, text))
 
     def _due_s(self, task: Task) -> float:
+        """Returns the time at which the task's restart delay ends, or the current time if it has no delay."""
         # Stored times are rounded, so the present time has to be rounded too.
         if task.reason != act.RESTART or task.created_at > timestamp(self._planning.now_s):
             # A task is from the future if a clock was set back, or if an earlier leader's clock differs.
@@ -293,13 +339,17 @@ class PlannedSlot:
         return task.created_at.timestamp() + self._planning.policy.effective_delay_s
 
     def _is_held(self, task: Task) -> bool:
-        """Whether the task's restart delay is not over yet. Its node prepares it meanwhile. If that fails, for
-        example because the image is missing, the next task must not be made before the delay is over."""
+        """Returns whether the task is held and its restart delay is not over yet.
+
+        The node prepares the task meanwhile. If that fails, for example because the image is missing, the next
+        task must not be created before the delay is over.
+        """
         return task.desired_state is TaskState.READY and self._due_s(task) > self._planning.now_s
 
     def remove(self) -> None:
-        """Removes the slot: its tasks end and their records are deleted."""
-        # If there are too many for one transaction, the slot counts as one to remove until its last task is done.
+        """Plans the removal of the slot: its tasks are stopped, and the reaper then deletes their records."""
+        # The wanted tasks come last. If the step is split over several transactions, the slot then still counts as
+        # a slot to remove until the last transaction.
         self.actions = [
             act.ChangeTask(t, TaskState.REMOVE, t.stop_reason or act.SCALED_DOWN)
             for t in sorted(self.tasks, key=lambda t: t.is_wanted)
@@ -308,7 +358,7 @@ class PlannedSlot:
         self.wanted, self.leaving, self.created, self.settled = [], [], None, False
 
     def is_dirty(self) -> bool:
-        """Whether the slot runs an older spec and still has to be updated."""
+        """Returns whether the slot has an outdated spec, and a rolling update still has to replace its task."""
         if self.created is not None or self.gave_up:
             return False
         if self.wanted:
@@ -316,14 +366,19 @@ class PlannedSlot:
         return self.settled and not self._planning.is_clean(self.tasks[-1])
 
     def _stopping(self) -> Task | None:
+        """Returns a task of the slot that is no longer wanted, and that the next task must wait for; None if there
+        is none.
+        """
         wanted = {t.id for t in self.wanted}
         known = (*self._former, *self.tasks)
         ending = (task for task in known if task.id not in wanted)
         return next((t for t in ending if not self._planning.has_stopped(t) or self._blocks_port(t)), None)
 
     def _blocks_port(self, task: Task) -> bool:
-        """Whether the task still has a host port that its successor on the same node needs. The scheduler keeps
-        all other tasks away from such a port."""
+        """Returns whether the task still holds a host port that its successor on the same node needs.
+
+        The scheduler keeps all other tasks away from such a port.
+        """
         return not task.status.state.ended and any(
             new.replaces == task.id
             and new.node_id == task.node_id
@@ -332,6 +387,7 @@ class PlannedSlot:
         )
 
     def _examine(self) -> None:
+        """Decides which of the slot's tasks stay, stops the others, and creates a replacement if one is due."""
         if not self._planning.is_job and len(self.tasks) == 1 and self._is_at_rest(self.tasks[0]):
             self.wanted.append(self.tasks[0])
             return
@@ -383,15 +439,21 @@ class PlannedSlot:
             self.settled = bool(ended) or self._is_settled(self.tasks[-1])
 
     def _is_at_rest(self, task: Task) -> bool:
-        """Whether the task runs as it should. Most slots have only such a task, so this is checked first."""
+        """Returns whether the task is wanted, is running and can stay on its node.
+
+        Most slots have only such a task, so this is checked first.
+        """
         return task.is_wanted and task.status.state is TaskState.RUNNING and self._planning.fitness.keeps(task)
 
     def _examine_siblings(self, ended: list[Task], refusal: str) -> None:
-        """Chooses between the tasks of a slot in which an update, or draining a node, started a new task beside
-        the old one.
+        """Chooses which wanted task to keep when an update or a drain has started a new task beside the old task.
 
-        If the new task ended, another one is made, unless the update is paused or the restart policy forbids it;
-        then the old task goes on. It always has to leave a node that is being drained.
+        The old task is stopped once the new task runs. If the new task has ended, another is created, unless the
+        update is paused or the restart policy forbids it. The old task then keeps running, except that it always
+        has to leave a drained node.
+
+        ``ended`` are the tasks that have just ended, and ``refusal`` says why the restart policy does not replace
+        them.
         """
         if (successor := self.successor) is not None and not self._planning.is_clean(successor):
             self.stop(successor, act.UPDATE)
@@ -423,7 +485,7 @@ class PlannedSlot:
                 self.stop(task, act.NODE_DRAINED if task in self.leaving else act.UPDATE)
 
     def _is_new(self, task: Task) -> bool:
-        """Whether the task has the present spec and does not have to leave its node."""
+        """Returns whether the task has the current spec and does not have to leave a drained node."""
         return self._planning.is_clean(task) and task not in self.leaving
 
     @property
@@ -432,8 +494,10 @@ class PlannedSlot:
         return bool(self.leaving) and self.created is None and len(self.leaving) == len(self.wanted)
 
     def let_go(self) -> bool:
-        """Ends the running task if the one that should run beside it has no node to go to. Returns False if the
-        slot has no two such tasks."""
+        """Stops the slot's running task if the task that should run beside it has no node yet.
+
+        This makes room for the new task. Returns False, and does nothing, if the slot has no such pair of tasks.
+        """
         running = [task for task in self.wanted if task.status.state is TaskState.RUNNING]
         if not running or self.successor is not None or all(task.node_id for task in self.wanted):
             return False
@@ -442,7 +506,9 @@ class PlannedSlot:
         return True
 
     def _was_refused(self, task: Task) -> bool:
-        """Whether the task was made for the present spec, ended, and is not restarted."""
+        """Returns whether the task was created for the current spec and has ended, and the restart policy refused
+        a restart.
+        """
         return (
             task.spec_version == self._planning.service.spec_version
             and self._is_settled(task)
@@ -450,6 +516,7 @@ class PlannedSlot:
         )
 
     def _is_settled(self, task: Task) -> bool:
+        """Returns whether the task has ended, and its stop reason says that it is not restarted."""
         return (
             task.desired_state is TaskState.SHUTDOWN
             and task.status.state.ended
@@ -457,7 +524,7 @@ class PlannedSlot:
         )
 
     def _refusal(self, task: Task) -> str:
-        """Why the restart policy does not replace an ended task; empty when it does."""
+        """Returns why the restart policy does not replace an ended task, or an empty string if it does."""
         policy = self._planning.policy
         if policy.condition == "none":
             return "the restart condition is none"
@@ -474,19 +541,21 @@ class PlannedSlot:
         return ""
 
     def _restarts(self, window_s: float = 0.0) -> int:
-        """How often the slot was restarted with the present spec, in the last ``window_s`` if that is given."""
+        """Returns how often the slot was restarted with the current spec, within the last ``window_s`` if that is
+        given.
+        """
         clean = [t for t in self.tasks if self._planning.is_clean(t)]
         restarted = [t for t in clean if t.reason == act.RESTART]
         if window_s:
             # If a clock was set back, it is not known how long ago the restarts from the future were.
             now = timestamp(self._planning.now_s)
             return sum(1 for t in restarted if 0 <= (now - t.created_at).total_seconds() <= window_s)
-        # Each task has the number so far, as most records of earlier restarts are deleted by now.
+        # Each task carries the count so far, because most records of earlier restarts have been deleted.
         return max((t.restarts for t in clean), default=0)
 
 
 def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:
-    """The tasks by the number of their slot."""
+    """Groups the tasks by the number of their slot."""
     found: dict[int, list[Task]] = {}
     for task in tasks:
         found.setdefault(task.slot, []).append(task)
@@ -494,6 +563,6 @@ def grouped(tasks: Iterable[Task]) -> dict[int, list[Task]]:
 
 
 def steps_of(service: Service, slots: Iterable[PlannedSlot]) -> tuple[act.Step, ...]:
-    """One step for each slot that has actions."""
+    """Returns one step for each slot that has actions, in the order of the slots."""
     ordered = sorted((slot for slot in slots if slot.actions), key=lambda s: s.order)
     return tuple(act.Step(service, tuple(slot.actions)) for slot in ordered)

@@ -1,6 +1,7 @@
-"""Plans a service that a user has stopped, and its start. Pure.
+"""Plans the stop of a service that a user has stopped, and its later start. Pure.
 
-Its tasks end, but stay on record with their containers, so that their logs and exit codes can be read.
+The service's tasks end, but stay in the store with their containers, so that their logs and exit codes can be
+read.
 """
 
 from collections.abc import Callable, Sequence
@@ -15,7 +16,12 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halte
 
 
 def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> Plan:
-    """Ends all tasks, and an unfinished update: after the start, every task has the present spec."""
+    """Returns the plan that shuts down all tasks of a stopped service, and drops the status of an unfinished
+    update.
+
+    The update is not needed, because every task has the current spec when the service starts again. The completed
+    tasks of a job are left alone.
+    """
     actions: list[act.Action] = [
         act.ChangeTask(task, TaskState.SHUTDOWN, act.SERVICE_STOPPED, grace_ns=stop.grace_ns)
         for task in tasks
@@ -27,7 +33,10 @@ def plan_stopped(service: Service, stop: ServiceStop, tasks: Sequence[Task]) -> 
 
 
 def restart_steps(service: Service, tasks: Sequence[Task]) -> list[Step]:
-    """Frees the slots whose task has ended and is not restarted, so that they get another one."""
+    """Returns the steps that let each slot get a new task whose last task the restart policy did not replace.
+
+    The steps change the stop reason of those tasks. There are no steps for a scheduled job.
+    """
     if service.schedule is not None:
         return []
     newest = {task.slot_key: task for task in sorted(tasks, key=lambda task: (task.created_at, task.id))}
@@ -39,8 +48,11 @@ def restart_steps(service: Service, tasks: Sequence[Task]) -> list[Step]:
 
 
 def started(service: Service, by_name: Callable[[str], Service | None]) -> Service:
-    """The service once it is no longer stopped. It waits for its dependencies again, unless one of them is stopped
-    or removed: then the user has chosen to start it alone."""
+    """Returns the service with its stop lifted.
+
+    The service waits for its dependencies again, unless one of them is stopped or removed: then the user has
+    chosen to start the service alone.
+    """
     if service.stopped is None:
         return service
     needed = (by_name(dependency.service) for dependency in service.spec.pyswarm.depends_on)

@@ -1,8 +1,21 @@
-"""Plans rolling updates and rollbacks: which slots get the new spec next, and whether the update failed or is
+"""Plans rolling updates and rollbacks: which slots get the new spec next, and whether the update has failed or is
 complete.
 
-Everything about an update is in the store: its status is on the service, and its tasks have the version of the
-spec they were made for. So a new leader resumes where the old one stopped, whatever its clock says.
+- At most ``parallelism`` slots are in progress at once. A slot is in progress until its new task has run for the
+  ``delay``.
+- Slots that are empty because a task was lost or failed count towards that limit, unless the failure was
+  tolerated.
+- Slots without a running task are updated first.
+- The order ``start-first`` becomes ``stop-first`` if the service has a host port, or its maximum per node leaves
+  no room.
+- A new task has failed if it ends by itself within the ``monitor`` period. The update fails if the share of such
+  slots exceeds ``max_failure_ratio``, unless the failure action is ``continue``.
+- The update also fails if it makes no progress within the service's progress deadline. ``plan_rollback.py``
+  decides what follows a failure.
+- The update is complete when no slot is outdated, and the last new task has run for the ``monitor`` period.
+
+Everything about an update is in the store: its status is on the service, and each task has the version of the spec
+that it was created for. So a new leader resumes where the old leader stopped, whatever its clock says.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -21,13 +34,16 @@ from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_cr
 
 StatusAction = act.SetUpdateStatus | act.RollBack
 
-#: Why a task is made that is no part of an update.
+#: The reasons for creating a task that is not part of an update.
 _MORE = (act.SCALE, act.NODE_FITS, MADE_BY_REBALANCE)
 
 
 def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
-    """Must be called before the slots are examined. Returns the new status of an update of which too many tasks
-    ended early, None when it goes on. An update to new versions of secrets can fail after it was completed."""
+    """Checks whether too many tasks of the service's update have failed, and sets ``planning.paused``.
+
+    Returns the action that pauses or rolls back a failed update, and otherwise None. It must be called before the
+    slots are planned. An update to new versions of secrets or configs can fail even after it has completed.
+    """
     is_judged = rollback.is_active(planning.service) or has_new_crash(planning, tasks)
     failure = _judge_failures(planning, tasks) if is_judged else None
     planning.paused = failure is not None or rollback.is_halted(planning.service)
@@ -35,6 +51,7 @@ def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction |
 
 
 def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
+    """Returns the action for a failed update if the share of failed slots exceeds the allowed ratio, else None."""
     config = rollback.config_of(planning.service)
     if config.failure_action == "continue":
         return None
@@ -54,6 +71,7 @@ def _judge_failures(planning: PlanContext, tasks: Sequence[Task]) -> StatusActio
 
 
 def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bool:
+    """Returns whether a task of the update ended by itself before it had run for the monitor period."""
     if not _failed(planning, task):
         return False
     since, ended = task.status.running_since, task.status.ended_at
@@ -64,15 +82,19 @@ def _failed_early(planning: PlanContext, task: Task, config: UpdateConfig) -> bo
 
 
 def _failed(planning: PlanContext, task: Task) -> bool:
-    """Whether the update made the task, and it ended without being told to."""
+    """Returns whether the update created the task, and the task ended without being told to stop."""
     return ended_unasked(task) and _made_by_update(planning, task)
 
 
 def plan_update(
     planning: PlanContext, slots: Sequence[PlannedSlot], closed: Sequence[PlannedSlot] = ()
 ) -> StatusAction | None:
-    """Adds to the slots what the update does now; returns the update's new status, None if it stays. ``closed``
-    are slots that it must not touch; tasks that it started there before still count as under way."""
+    """Advances the service's rolling update by adding the next replacements to ``slots``.
+
+    Returns the action that changes the update's status or rolls it back, or None if the status stays. ``closed``
+    are slots that the update must not touch. Tasks that it started there earlier still count towards its
+    parallelism.
+    """
     service = planning.service
     dirty = [slot for slot in slots if slot.is_dirty()]
     if planning.paused or (not dirty and not rollback.is_active(service)):
@@ -91,10 +113,10 @@ def plan_update(
         1 for slot in closed if any(t.is_placed for t in slot.wanted) and _in_progress(planning, slot, config)
     )
     capacity = (config.parallelism or len(dirty) + busy + elsewhere) - busy - elsewhere
-    # A running task is not stopped for one that would be held.
+    # A running task is not stopped for a replacement that would be held for other services.
     due = [slot for slot in dirty if not planning.update_waits_for or (planning.waits_for and not slot.is_running)]
-    # Slots without a running task come first, and those that have two because this update overtook another one:
-    # replacing their tasks leaves no fewer slots running.
+    # Slots without a running task come first, and slots with two tasks because this update interrupted another
+    # update. Replacing their tasks does not reduce the number of running slots.
     due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
     for slot in due[: max(capacity, 0)]:
         beside = slot.is_running and config.order == "start-first" and not _needs_host_port(planning)
@@ -110,8 +132,11 @@ def plan_update(
 
 
 def _waits_otherwise(planning: PlanContext) -> bool:
-    """Whether the update waits for something else than its status says. Its time then begins again. The text
-    changes often, so it is updated once a second at most."""
+    """Returns whether the update's status has to be renewed, because it no longer says what the update waits for.
+
+    Renewing the status also restarts the update's time. The text changes often, so it is renewed once a second at
+    most while the update waits.
+    """
     waits_for = planning.update_waits_for
     if rollback.is_going_back(planning.service) or rollback.waited_for(planning.service) == waits_for:
         return False
@@ -126,8 +151,11 @@ def _waits_otherwise(planning: PlanContext) -> bool:
 def conclude(
     planning: PlanContext, status: StatusAction | None, steps: Sequence[act.Step], *, calm: bool
 ) -> act.Plan:
-    """The whole plan. If the service is rolled back, the steps for its present spec are dropped. ``calm`` says
-    that from now on slots can be planned one by one."""
+    """Returns the service's plan, made of the change of its update's ``status`` and the ``steps`` of its slots.
+
+    If the status is a rollback, the steps are dropped, because they are for the spec that is given up. ``calm``
+    says that from now on slots can be planned one by one; it applies only to a plan that changes nothing.
+    """
     if status is None:
         return act.Plan(tuple(steps), planning.wake_at_s, calm=calm and not steps)
     first = act.Step(planning.service, (status,))
@@ -135,15 +163,22 @@ def conclude(
 
 
 def _needs_host_port(planning: PlanContext) -> bool:
-    """Whether a new task could wait for ever for the host port of the old one, so that it cannot start first."""
+    """Returns whether the service publishes a fixed port in host mode.
+
+    Its update cannot start first then, because a new task could wait forever for the old task's port.
+    """
     return any(p.publish_mode == "host" and p.published_port for p in planning.service.endpoint.ports)
 
 
 def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> None:
-    """Ends the slot's tasks and makes a new one. With ``start_first`` one running task goes on until the new one
-    runs, and otherwise until it is prepared. A second one, which an overtaken update started, is ended."""
+    """Plans the update of one slot: creates a task with the new spec, and stops the old tasks.
+
+    One running task is kept for now: with ``start_first`` until the new task runs, and otherwise until the new
+    task is prepared. A stop-first update keeps no task while a manager is too old for that. A second running task,
+    which an interrupted update started, is stopped.
+    """
     running = [task for task in slot.wanted if task.status.state is TaskState.RUNNING]
-    # A leader of release 0.2 would start the prepared task beside the old one.
+    # A leader of release 0.2 would start the prepared task beside the old task.
     kept = running[:1] if start_first or planning.is_upgraded else []
     former = (running or slot.wanted or slot.tasks)[-1]
     detail = changes_of(former, planning.service)
@@ -154,8 +189,12 @@ def _replace(planning: PlanContext, slot: PlannedSlot, *, start_first: bool) -> 
 
 
 def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
-    """Stops running tasks whose successors are prepared, or starts those beside them. An image can take minutes to
-    arrive, so the update may have been paused since it made them, or other slots may have become empty."""
+    """Stops each running task whose successor is prepared, or starts the successor beside it if the order allows
+    that.
+
+    The update's limits are checked again here. An image can take minutes to arrive, so the update may have been
+    paused since it created the successors, or other slots may have become empty.
+    """
     waiting = [slot for slot in slots if slot.successor is not None]
     if not waiting or planning.paused or planning.update_waits_for:
         return
@@ -171,8 +210,12 @@ def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 
 
 def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
-    """Chooses the order where the user has not. Only when the successor is prepared is it known whether it has
-    room of its own, and what its image exposes."""
+    """Returns whether the slot's prepared successor should start before the old task stops, in the automatic
+    order.
+
+    Returns False if the service does not use the automatic order. That order starts first for a server that has
+    room of its own and needs nothing exclusively. These facts are known only once the successor is prepared.
+    """
     service, successor = planning.service, slot.successor
     order = rollback_order(service.spec) if rollback.is_going_back(service) else update_order(service.spec)
     if order != AUTO or successor is None or takes_room(successor) or not is_server(successor):
@@ -181,14 +224,16 @@ def _starts_first(planning: PlanContext, slot: PlannedSlot) -> bool:
 
 
 def _is_awaited(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Whether the update waits for the task of a slot in which none runs."""
+    """Returns whether the update is waiting for a task to come up in this slot, which has no running task."""
     return any(task.replaces for task in slot.wanted) or _in_progress(planning, slot, config)
 
 
 def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Whether the slot counts towards the update's parallelism: its new task does not run yet, or has run for less
-    than the delay. This includes replacements of tasks that were lost or failed, so that the update does not empty
-    more slots while others are empty."""
+    """Returns whether the slot counts towards the update's parallelism.
+
+    A slot counts while its new task does not run yet, or has run for less than the update's delay. Replacements of
+    lost or failed tasks count too, so that the update does not empty more slots while others are empty.
+    """
     if slot.created is not None and slot.created.reason not in _MORE and not slot.is_running:
         return not _was_judged(planning, slot, config)
     if (successor := slot.successor) is not None and successor.reason == act.UPDATE:
@@ -208,8 +253,11 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
 
 
 def _was_judged(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Whether the slot's task failed early and the update went on nevertheless. Then it does not wait for the next
-    attempt, which may fail as well. A restarted task without any record before it counts as such an attempt."""
+    """Returns whether the slot's last task failed early, and the update has tolerated that failure.
+
+    The update then does not wait for the slot's next attempt, which may fail as well. A restarted task without any
+    earlier record counts as such an attempt.
+    """
     wanted = {task.id for task in slot.wanted}
     former = [task for task in slot.tasks if task.id not in wanted]
     if former:
@@ -218,8 +266,10 @@ def _was_judged(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) 
 
 
 def _has_held(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
-    """Whether every slot that the update touched runs, the last one for the monitor period. A slot whose task
-    failed is not waited for if the update goes on nevertheless, as it may restart for ever."""
+    """Returns whether all updated slots are running, and the latest has run for the whole monitor period.
+
+    A slot whose failure the update tolerates is not waited for, because its task may restart forever.
+    """
     latest_s = 0.0
     for slot in slots:
         if _is_given_up(planning, slot, config):
@@ -240,8 +290,10 @@ def _has_held(planning: PlanContext, slots: Sequence[PlannedSlot], config: Updat
 
 
 def _is_given_up(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
-    """Whether a task of this slot failed and the update tolerates failures. A restarted task counts too, as the
-    record of the failed one may be deleted by now."""
+    """Returns whether one of the update's tasks has failed in this slot, and the update tolerates failures.
+
+    A restarted task counts too, because the record of the failed task may have been deleted.
+    """
     may_fail = config.failure_action == "continue" or config.max_failure_ratio > 0
     return may_fail and any(
         _failed(planning, task) or (task.reason == act.RESTART and _made_by_update(planning, task))
@@ -250,10 +302,10 @@ def _is_given_up(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
 
 
 def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
-    """The message of an update that made no progress within its deadline; empty while there is time left.
+    """Returns the failure text if the update has missed its progress deadline, and otherwise an empty string.
 
-    Progress is taken from the store: the update began, what it depends on was there, it made a task, or a task of
-    it runs.
+    The deadline counts from the latest progress in the store: the update began, its dependencies were met, it
+    created a task, or one of its tasks began to run.
     """
     deadline_ns = planning.service.spec.pyswarm.progress_deadline_ns
     waiting = (slot for slot in slots if not (slot.settled or slot.gave_up or _is_updated(planning, slot)))
@@ -261,14 +313,15 @@ def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateCon
     if not deadline_ns or first is None or planning.update_waits_for:
         return ""
     begun = (rollback.started_at(planning.service), planning.service.dependencies_met)
-    # Times from an earlier leader may seem long ago by this one's clock, so each leader allows the whole deadline.
+    # Times from an earlier leader may seem long ago by this leader's clock, so each leader allows the whole
+    # deadline.
     last_s = max((planning.leading_since_s, *(planning.past_s(at) for at in begun if at is not None)))
     for slot in slots:
         for task in _made_and_wanted(planning, slot):
             if task.reason == act.UPDATE:
                 last_s = max(last_s, planning.past_s(task.created_at))
             elif _in_progress(planning, slot, config):
-                # The replacement of a task that was lost or failed has the same time.
+                # The replacement of a lost or failed task gets the whole deadline too.
                 held_s = planning.policy.effective_delay_s if task.reason == act.RESTART else 0.0
                 last_s = max(last_s, planning.past_s(task.created_at) + held_s)
             if task.status.state is TaskState.RUNNING:
@@ -281,7 +334,9 @@ def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateCon
 
 
 def _obstacle(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
-    """The first task that does not come up, and its error."""
+    """Returns ``; TASK: REASON`` for the first task that the update waits for, or an empty string if there is
+    none.
+    """
     for slot in waiting:
         for task in _made_and_wanted(planning, slot):
             status, held = task.status, held_for(task)
@@ -291,17 +346,19 @@ def _obstacle(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
 
 
 def _is_updated(planning: PlanContext, slot: PlannedSlot) -> bool:
+    """Returns whether a task with the current spec is serving in the slot."""
     return any(planning.is_clean(t) and t.is_serving for t in slot.wanted)
 
 
 def _made_and_wanted(planning: PlanContext, slot: PlannedSlot) -> Iterator[Task]:
+    """Yields the slot's wanted tasks that the current update has created."""
     return (task for task in slot.wanted if _made_by_update(planning, task))
 
 
 def _made_by_update(planning: PlanContext, task: Task) -> bool:
-    """Whether the task was made from the present spec to replace another one.
+    """Returns whether the task was created from the current spec to replace another task.
 
-    Tasks of a slot that was removed do not count, or an update's course would depend on when they are deleted.
+    Tasks of a removed slot do not count, or the course of an update would depend on when the reaper deletes them.
     """
     if task.desired_state is TaskState.REMOVE:
         return False

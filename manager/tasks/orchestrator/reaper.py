@@ -1,4 +1,4 @@
-"""The loop that deletes task records which are no longer needed."""
+"""The loop that deletes task records which are no longer needed. ``plan_reaper.py`` has the rules."""
 
 import heapq
 
@@ -12,14 +12,17 @@ from pyswarm.manager.tasks.orchestrator.plan_reaper import lost_at_s, plan_reap
 
 
 class TaskReaper(StoreLoop):
-    """Looks at the slots in which a task ended, was given up, or is no longer wanted."""
+    """The leader's loop that deletes old task records, and marks the tasks of lost nodes as orphaned.
+
+    It checks a slot whenever one of its tasks is created, placed, told to stop, or ends.
+    """
 
     name = "reaper"
 
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._dirty: dict[SlotKey, None] = {}
-        #: A heap of nodes that are down, with the times at which their tasks are given up.
+        #: A heap of the nodes that are down, each with the time at which its tasks are orphaned.
         self._due: list[tuple[float, str]] = []
 
     async def begin(self, view: View) -> None:
@@ -44,6 +47,7 @@ class TaskReaper(StoreLoop):
             self._mark(list(self.store.view.tasks.values()))
 
     def _note_down(self, old: Node | None, new: Node | None) -> None:
+        """Schedules the orphaning of a node's tasks, if the node has gone down."""
         at_s = lost_at_s(new) if new is not None else None
         if new is not None and at_s is not None and (old is None or lost_at_s(old) != at_s):
             heapq.heappush(self._due, (at_s, new.id))
@@ -82,7 +86,10 @@ class TaskReaper(StoreLoop):
 
 
 def _key_of(task: Task) -> SlotKey:
-    """The task's slot. A container that a user attached to a network has none, and is a key of its own."""
+    """Returns the key of the task's slot: the service's ID, and the slot's number or node.
+
+    A container that a user attached to a network has no slot, so its key is made of the task's ID.
+    """
     return (task.service_id, task.slot_key) if task.service_id else ("", task.id)
 
 
@@ -95,6 +102,7 @@ def _tasks_in(view: View, key: SlotKey) -> list[Task]:
 
 
 def _ending(task: Task) -> tuple[object, ...]:
+    """Returns the fields of a task whose change makes the reaper check its slot again."""
     return (task.desired_state, task.status.state.ended, task.node_id)
 
 

@@ -1,4 +1,4 @@
-"""Replaces a slot's tasks for a reason that the orchestrator's plans do not know."""
+"""Replaces a slot's tasks for reasons that arise outside the orchestrator, such as the move of a volume."""
 
 from collections.abc import Sequence
 
@@ -9,8 +9,11 @@ from pyswarm.manager.tasks.orchestrator.commit import carry_out
 
 
 def replace_tasks(tx: Transaction, service_id: str, slot: int, node_id: str, reason: str) -> None:
-    """Stops the slot's tasks on the node; slot 0 is that of a global service. Their replacement is made at once,
-    because the orchestrator would fill the lowest free slot, which may be another one."""
+    """Stops a slot's tasks on the given node, and creates a replacement unless the slot has another wanted task.
+
+    ``slot`` is 0 for a global service. The replacement is created at once, because the orchestrator would fill the
+    lowest free slot, which may be another slot.
+    """
     service = tx.view.services.get(service_id)
     if service is None:
         return
@@ -25,8 +28,11 @@ def replace_tasks(tx: Transaction, service_id: str, slot: int, node_id: str, rea
 
 
 def replace_outdated(tx: Transaction, outdated: Sequence[Task]) -> None:
-    """Stops tasks of one slot that lack its data. If it has no other task, one is made that goes on with what
-    these were made for, such as an update."""
+    """Stops the given tasks of one slot, which lack the slot's data, and creates a replacement if no other task is
+    left.
+
+    The replacement has the same reason as the last stopped task, so that it continues an update, for example.
+    """
     last = outdated[-1]
     tasks = tx.view.tasks.by_slot(last.service_id, last.slot_key)
     is_empty = all(task in outdated or not task.is_wanted or task.status.state.ended for task in tasks)

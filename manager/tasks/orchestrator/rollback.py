@@ -18,17 +18,17 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import cannot_roll_back, r
 
 
 def note_version(tx: Transaction, service: Service, action: NoteVersion) -> None:
-    """Notes with a version that the service is about to go back from it."""
+    """Records on a version of a secret or config that the service is being rolled back from it, and why."""
     if service.previous_spec is not None:
         why = _reason(tx.view, service, action.message)
         leave(tx, service, service.previous_spec.task_template, why, [action.file])
 
 
 def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
-    """The service with its previous spec. It has no previous spec afterwards, so it cannot go back twice.
+    """Returns the service rolled back to its previous spec, and makes the related changes in ``tx``.
 
-    If something that the previous spec names is gone, or its ports are taken, the service keeps its present spec
-    and its status says why.
+    The result has no previous spec, so the service cannot be rolled back twice. If a secret, config or network of
+    the previous spec is gone, or its ports are taken, the service keeps its current spec and its status says why.
     """
     spec = service.previous_spec
     if spec is None:
@@ -57,7 +57,9 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
 
 
 def _reason(view: View, service: Service, message: str) -> str:
-    """How the last task with the service's present spec failed, or else what the update's message says."""
+    """Returns the cause of a rollback: how the last task with the current spec ended, or else the cause in
+    ``message``.
+    """
     failed = [
         task
         for task in view.tasks.by_service(service.id)
@@ -71,7 +73,9 @@ def _reason(view: View, service: Service, message: str) -> str:
 
 
 def _gone(view: View, spec: ServiceSpec) -> str:
-    """The first secret, config or network of a spec that no longer exists; empty when all do."""
+    """Names the first secret, config or network of a spec that no longer exists; returns an empty string if all
+    exist.
+    """
     for use in missing_files(view, spec):
         return f"{use.kind} {use.name}"
     for attachment in spec.task_template.networks:

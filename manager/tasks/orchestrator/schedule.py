@@ -1,7 +1,7 @@
-"""How the status of a scheduled job changes: when it is created, updated, started, or due. Pure.
+"""Computes the status of a scheduled job when it is created, updated, started, or due. Pure.
 
-A run is one iteration of the job. The change that begins it also stores the time of the next one, so no later
-leader begins it again.
+A run is one iteration of the job. The change that begins a run also stores the time of the next run, so a later
+leader never begins the same run again.
 """
 
 from datetime import datetime
@@ -14,27 +14,32 @@ from pyswarm.common.types.service import ScheduleStatus
 
 
 def next_run_of(spec: ServiceSpec, now: datetime) -> datetime | None:
-    """The first time of the spec's schedule after ``now``; None if it has no schedule."""
+    """Returns the first time after ``now`` at which the job is scheduled, or None if it has no schedule."""
     schedule = read_schedule(spec.labels)
     return schedule.next_after(now) if schedule is not None else None
 
 
 def first_status(spec: ServiceSpec, now: datetime) -> JobStatus:
-    """The status of a new job. Without a schedule, it runs at once."""
+    """Returns the status of a new job: it waits for its first scheduled time, or runs at once without a
+    schedule.
+    """
     next_run = next_run_of(spec, now)
     return JobStatus(last_execution=now) if next_run is None else JobStatus(schedule=ScheduleStatus(next_run))
 
 
 def next_iteration(status: JobStatus, now: datetime, schedule: ScheduleStatus | None = None) -> JobStatus:
-    """The status of a run that begins."""
+    """Returns the job's status for its next run: the iteration is one higher, and ``now`` is the last
+    execution.
+    """
     return JobStatus(Version(index=status.job_iteration.index + 1), now, schedule)
 
 
 def updated_status(service: Service, spec: ServiceSpec, now: datetime, *, is_forced: bool) -> JobStatus | None:
-    """The status of a job that gets ``spec``; None if neither that nor the present one has a schedule.
+    """Returns a job's status after an update to ``spec``, or None if neither the old nor the new spec has a
+    schedule.
 
-    Only a forced update begins a run, also when it removes the schedule. A job that gets its first schedule
-    finishes its present run.
+    Only a forced update begins a run, even if it removes the schedule. A job that gets its first schedule finishes
+    its current run.
     """
     status, next_run = service.job_status or JobStatus(), next_run_of(spec, now)
     present = status.schedule
@@ -52,7 +57,11 @@ def updated_status(service: Service, spec: ServiceSpec, now: datetime, *, is_for
 
 
 def resumed(service: Service, now: datetime) -> Service:
-    """A stopped service as it is started. The runs that a user's stop has ended or left out are not made up."""
+    """Returns a stopped scheduled job with its next run set to the first scheduled time after ``now``.
+
+    Call it when the job is started again. Runs that the stop interrupted or skipped are not made up. Any other
+    service is returned unchanged.
+    """
     if service.job_status is None or service.schedule is None or service.stopped is None:
         return service
     schedule = ScheduleStatus(next_run_of(service.spec, now))
@@ -60,8 +69,11 @@ def resumed(service: Service, now: datetime) -> Service:
 
 
 def not_started(service: Service, present: Service | None, now: datetime) -> Service:
-    """A service with a new spec, for which nothing is to start: it stays stopped, and a job runs only once it is
-    due or updated. An unfinished run ends, unless it is a scheduled one."""
+    """Returns a newly created or updated service, changed so that the new spec does not start it.
+
+    ``present`` is the service before the update, or None if it is new. A stopped service stays stopped, and a job
+    runs only once it is due or updated again. An unfinished run ends, unless it is a scheduled run.
+    """
     if present is not None and present.stopped is not None:
         service = replace(service, stopped=present.stopped)
     next_run = next_run_of(service.spec, now)

@@ -5,13 +5,16 @@ import itertools
 from collections.abc import Iterable, Iterator
 
 Slot = int | str | None
-#: Up to this number, outdated entries are not worth removing.
+#: How many outdated entries the heap may have in any case, because removing so few is not worth the work.
 _SPARE = 64
 
 
 class PlanTimers:
-    """One time for each service, and for each slot that was planned by itself. Only what the last plan asked for
-    is valid. The slot None stands for the whole service. All times are by a clock that is never set back."""
+    """Holds the times at which services, or single slots, must be planned again.
+
+    Each service and each separately planned slot has at most one time, which its latest plan asked for. The slot
+    None stands for the whole service. All times are monotonic.
+    """
 
     def __init__(self) -> None:
         #: By service and slot, the number of the valid entry in the heap.
@@ -24,7 +27,10 @@ class PlanTimers:
         return self._count
 
     def set(self, service_id: str, slots: Iterable[int | str] | None, at_s: float | None) -> None:
-        """Sets the time that the plan for these slots, or with None for the whole service, asks for."""
+        """Replaces the timers of these slots with a timer for ``at_s``, or cancels them if ``at_s`` is None.
+
+        If ``slots`` is None, all the service's timers are replaced with one for the whole service.
+        """
         if slots is None:
             self._count -= len(self._valid.pop(service_id, ()))
         for slot in (None,) if slots is None else slots:
@@ -39,19 +45,20 @@ class PlanTimers:
             heapq.heapify(self._heap)
 
     def take(self, now_s: float) -> Iterator[tuple[str, Slot]]:
-        """The services and slots whose time has come, each once."""
+        """Yields the service ID and slot of each timer that is due, and removes these timers."""
         while (next_s := self.next_s()) is not None and next_s <= now_s:
             _, _, service_id, slot = heapq.heappop(self._heap)
             self._forget(service_id, slot)
             yield service_id, slot
 
     def next_s(self) -> float | None:
-        """The earliest valid time; None if there is none."""
+        """Returns the time of the earliest timer, or None if no timer is set."""
         while self._heap and not self._counts(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
     def _counts(self, entry: tuple[float, int, str, Slot]) -> bool:
+        """Returns whether a heap entry is still valid, and was not replaced or cancelled."""
         _, number, service_id, slot = entry
         return self._valid.get(service_id, {}).get(slot) == number
 

@@ -19,7 +19,10 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import PAUSED, UPDATING, c
 def is_on_trial(
     service: Service, tasks: Iterable[Task], node_of: Callable[[str], Node | None], now: datetime
 ) -> bool:
-    """``tasks`` are all tasks on record, since one that has ended may have run for long enough."""
+    """Returns whether the service's current spec is still on trial, which means that it is not yet known to work.
+
+    ``tasks`` are all stored tasks of the service, because a task that has ended may have run for long enough.
+    """
     before, present = service.previous_spec, service.spec
     if before is None or present.mode.is_job:
         return False

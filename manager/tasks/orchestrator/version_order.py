@@ -1,7 +1,9 @@
 """Gives a new version of a secret or config to services in the order of their dependencies. Pure.
 
-A service gets its new spec at once. Its update then waits for the services that it depends on, directly or through
-others, and that follow the same secret or config. If one of them goes back from the version, so does the service.
+- A service gets its new spec at once.
+- Its update then waits for each service that it depends on, directly or indirectly, and that follows the same
+  secret or config.
+- If such a dependency is rolled back from the version, so is the service.
 """
 
 from collections.abc import Iterator
@@ -22,7 +24,9 @@ from pyswarm.manager.tasks.orchestrator.version_watch import is_watched, tries_v
 
 
 class _SharedVersion(NamedTuple):
-    """A dependency that follows a secret or config of which the dependent service gets ``version``."""
+    """A secret or config that both a service and its ``dependency`` follow, with the service's new ``version`` of
+    it.
+    """
 
     dependency: Service
     file: FileKey
@@ -30,12 +34,17 @@ class _SharedVersion(NamedTuple):
 
     @property
     def is_behind(self) -> bool:
-        """Whether the dependency's spec has an older version."""
+        """Whether the dependency's spec has an older version of the secret or config than the dependent service
+        gets.
+        """
         return number_of(followed(self.dependency.spec.task_template)[self.file]) < number_of(self.version)
 
 
 def waits_for_versions(view: View, service: Service) -> str:
-    """Says for which dependencies the service's update waits; empty if for none."""
+    """Returns a text that names the dependencies which must get a new secret or config version before the service.
+
+    Returns an empty string if the service's update waits for none.
+    """
     if service.update_status is not None and service.update_status.state != UPDATING:
         return ""
     awaited = {
@@ -49,7 +58,11 @@ def waits_for_versions(view: View, service: Service) -> str:
 
 
 def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
-    """The name of a dependency with which the service has to go back; empty if there is none."""
+    """Returns the name of a dependency whose rollback from a secret or config version rolls the service back too.
+
+    Returns an empty string if there is none, or if the service's update to that version is over and no longer
+    watched.
+    """
     name = next((one.dependency.spec.name for one in _shared(view, service) if _went_back(view, one)), "")
     if not name or not tries_versions(service):
         return ""
@@ -58,6 +71,9 @@ def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
 
 
 def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
+    """Yields each secret or config whose new version the service is getting, once for each dependency that follows
+    it.
+    """
     versions = newer_versions(service) if service.spec.pyswarm.depends_on and not service.spec.mode.is_job else {}
     for dependency in _dependencies(view, service) if versions else ():
         # A job gets a version only when it runs again.
@@ -67,7 +83,7 @@ def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
 
 
 def _dependencies(view: View, service: Service) -> list[Service]:
-    """The services that the service depends on, directly or through others."""
+    """Returns the services that the service depends on, directly or indirectly."""
     found, known = [service], {service.id}
     for dependent in found:
         for named in dependent.spec.pyswarm.depends_on:
@@ -79,7 +95,7 @@ def _dependencies(view: View, service: Service) -> list[Service]:
 
 
 def _is_pending(view: View, shared: _SharedVersion) -> bool:
-    """Whether the dependency is about to get the version, or is being updated to it."""
+    """Returns whether the dependency is about to get the shared version, or is still being updated to it."""
     dependency, file = shared.dependency, shared.file
     own = followed(dependency.spec.task_template)[file]
     if shared.is_behind:
@@ -94,5 +110,6 @@ def _is_pending(view: View, shared: _SharedVersion) -> bool:
 
 
 def _went_back(view: View, shared: _SharedVersion) -> bool:
+    """Returns whether the dependency was rolled back from the shared version, and still has an older version."""
     content = file_content(view, shared.file[0], shared.version)
     return shared.is_behind and content is not None and has_left(content, shared.dependency.id)

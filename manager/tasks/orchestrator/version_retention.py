@@ -1,4 +1,4 @@
-"""Retention of secret and config versions: the newest ones, and all that a service still needs."""
+"""Decides which versions of secrets and configs are kept: the newest few, and all that a service still needs."""
 
 from msgspec.structs import replace
 
@@ -14,7 +14,9 @@ KEPT_VERSIONS = 5
 
 
 def drop_old(tx: Transaction, kind: FileKind, file_id: str) -> None:
-    """Removes versions beyond the limit, unless a service may still need them."""
+    """Removes the versions of a secret or config beyond the newest ``KEPT_VERSIONS``, unless a service may need
+    them.
+    """
     versions = file_versions(tx.view, kind, file_id)
     old = versions[:-KEPT_VERSIONS]
     users = users_of(tx.view, versions[0], previous=True) if old else ()
@@ -25,8 +27,11 @@ def drop_old(tx: Transaction, kind: FileKind, file_id: str) -> None:
 
 
 def services_needing(view: View, file: Secret | Config, *, any_version: bool) -> list[Service]:
-    """The services for which a version, or with ``any_version`` the whole secret or config, has to stay. An update
-    that is in progress or paused needs what its old tasks and its rollback have."""
+    """Returns the services that still need this version of a secret or config, or with ``any_version`` any version
+    of it.
+
+    An update that is under way or paused also needs the versions of its old tasks and of the previous spec.
+    """
     kind, wanted = key_of(file)
     named = {service.id for service in users_of(view, file, previous=True)}
     found = []
@@ -39,8 +44,11 @@ def services_needing(view: View, file: Secret | Config, *, any_version: bool) ->
 
 
 def needed_by(view: View, service: Service, *, to_go_back: bool) -> set[FileKey]:
-    """The versions that a service needs for its spec, for tasks that are to run and, ``to_go_back``, for its
-    previous spec. A task that was told to stop has its files already, or will never start."""
+    """Returns the versions of secrets and configs that a service's spec and its wanted tasks need.
+
+    With ``to_go_back`` the versions of the previous spec are included, for a rollback. A task that was told to
+    stop does not count, because it has its files already or will never start.
+    """
     keys = set(keys_in(service.spec))
     if to_go_back and service.previous_spec is not None:
         keys |= keys_in(service.previous_spec)
@@ -51,8 +59,11 @@ def needed_by(view: View, service: Service, *, to_go_back: bool) -> set[FileKey]
 
 
 def drop(tx: Transaction, version: Secret | Config) -> None:
-    """Removes one version. The first one leaves an object behind, as the secret or config has its id. Its labels
-    stay, as they say to which stack it belongs."""
+    """Removes one version of a secret or config.
+
+    The first version is emptied instead of deleted, because its ID is the ID of the whole secret or config. It
+    keeps its name and its labels, which say to which stack it belongs.
+    """
     if version.number > 1:
         tx.delete(version)
     elif isinstance(version, Secret):

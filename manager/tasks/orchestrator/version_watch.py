@@ -21,7 +21,9 @@ WATCH_S: Final = 60.0
 
 
 def tries_versions(service: Service) -> bool:
-    """Whether the service's last update brought only newer versions, and has not failed."""
+    """Returns whether the service's last update only brought newer versions of secrets or configs, and has not
+    failed.
+    """
     status = service.update_status
     if service.spec.mode.is_job or (status is not None and status.state not in (UPDATING, COMPLETED)):
         return False
@@ -29,7 +31,10 @@ def tries_versions(service: Service) -> bool:
 
 
 def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
-    """Whether a task that got the new versions is still in its first minute."""
+    """Returns whether a task that got new versions of secrets or configs is still in its first minute.
+
+    A crash in that minute can roll the service back.
+    """
     return tries_versions(service) and any(
         task.is_serving
         and _is_of_update(service, task)
@@ -40,13 +45,18 @@ def is_watched(service: Service, tasks: Iterable[Task], now: datetime) -> bool:
 
 
 def continues_watch(service: Service, spec: ServiceSpec, tasks: Iterable[Task], now: datetime) -> bool:
-    """Whether the service is watched, and ``spec`` at most scales or relabels it. Such a change must not replace
-    the previous spec, which has the versions to go back to."""
+    """Returns whether a change to ``spec`` keeps up the watch for crashes after new secret or config versions.
+
+    That is so if a task is still in its first minute, and ``spec`` at most scales or relabels the service. Such a
+    change must not replace the previous spec, which has the versions for a rollback.
+    """
     return (spec == service.spec or is_aside(spec, service.spec)) and is_watched(service, tasks, now)
 
 
 def crashed(planning: PlanContext, task: Task) -> bool:
-    """Whether the task got new versions and crashed within its first minute."""
+    """Returns whether the task got new versions of secrets or configs, and failed by itself within its first
+    minute.
+    """
     status = task.status
     if status.state is not TaskState.FAILED or status.was_interrupted or not ended_unasked(task):
         return False
@@ -61,13 +71,20 @@ def crashed(planning: PlanContext, task: Task) -> bool:
 
 
 def has_new_crash(planning: PlanContext, tasks: Iterable[Task]) -> bool:
-    """Whether such a crash was not judged yet. The plan that judges it also gives up its task."""
+    """Returns whether a task has crashed soon after getting new secret or config versions, and no plan has handled
+    that.
+
+    The plan that handles a crash also stops the task, so only tasks that are still wanted count.
+    """
     return any(task.is_wanted and crashed(planning, task) for task in tasks)
 
 
 def _is_of_update(service: Service, task: Task) -> bool:
-    """Whether the task got the present spec during the update. A task that is started days later can crash for any
-    reason."""
+    """Returns whether the task has the service's current spec, and was created by or during the update to that
+    spec.
+
+    A task that is started days later can crash for any reason.
+    """
     status = service.update_status
     in_time = status is not None and (status.completed_at is None or task.created_at <= status.completed_at)
     return (in_time or task.reason == act.UPDATE) and without_volumes(task.spec) == service.spec.task_template

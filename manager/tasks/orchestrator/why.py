@@ -1,5 +1,8 @@
-"""Explains from a service's own history why a slot does not run: attempts that failed, restarts that are due or
-used up, a task on its way. ``scheduler.why`` explains why a task has no node. Pure."""
+"""Explains from a service's own task history why a slot does not run. Pure.
+
+The causes are failed attempts, restarts that are delayed or used up, and a task that is still starting.
+``scheduler.why`` explains why a task has no node.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
@@ -18,8 +21,10 @@ _HALTED = {"paused": "its update is paused", "rollback_paused": "its rollback is
 def why_slot(
     service: Service, tasks: Sequence[Task], node_of: Callable[[str], Node | None], now: datetime
 ) -> TaskDiagnosis | None:
-    """Why no task of the slot runs, or why the newest one does not; None if nothing is wrong. ``tasks`` are all
-    tasks on record, oldest first."""
+    """Returns a diagnosis of why the slot's newest task is not running, or None if nothing is wrong.
+
+    ``tasks`` are all stored tasks of the slot, oldest first.
+    """
     newest = tasks[-1]
     status, node = newest.status, node_of(newest.node_id)
     if service.spec.mode.is_job and any(task.status.state is TaskState.COMPLETE for task in tasks):
@@ -49,12 +54,15 @@ def _on(node: Node | None) -> str:
 
 
 def last_failures(tasks: Sequence[Task]) -> str:
-    """How the attempts before the newest of the slot's tasks ended; empty if none failed."""
+    """Describes the failed attempts just before the slot's newest task, as in ``failed 3 times: REASON``.
+
+    Returns an empty string if the task before the newest did not end by itself.
+    """
     return _attempts(tasks[:-1])
 
 
 def why_service(service: Service, nodes: Iterable[Node]) -> str:
-    """Why the service as a whole does not make progress; empty if nothing is wrong."""
+    """Returns why the service as a whole makes no progress, or an empty string if nothing is wrong."""
     if service.stopped is not None:
         return "it is stopped: 'pyswarm compose start' or any update starts it"
     said = []
@@ -69,7 +77,7 @@ def why_service(service: Service, nodes: Iterable[Node]) -> str:
 
 
 def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
-    """Why no node takes a task of a global service; empty if one does."""
+    """Returns why no node can take a task of a global service, or an empty string if some node can."""
     fitness = Fitness(service, {node.id: node for node in nodes})
     counts: dict[str, int] = {}
     for node in nodes:
@@ -89,6 +97,7 @@ def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
 
 
 def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis | None:
+    """Returns the diagnosis of a slot whose newest task has ended, or None if that task was stopped on purpose."""
     gave_up = newest.stop_reason.startswith(act.NOT_RESTARTED)
     if newest.desired_state is TaskState.REMOVE or not (newest.is_wanted or gave_up):
         return None
@@ -101,7 +110,10 @@ def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis 
 
 
 def _attempts(tasks: Sequence[Task]) -> str:
-    """``rejected 3 times: REASON`` for the last tasks that ended in the same state without being told to."""
+    """Describes the last tasks that ended by themselves in the same state, as in ``rejected 3 times: REASON``.
+
+    Returns an empty string if the last task did not end by itself.
+    """
     if not tasks or not ended_unasked(tasks[-1]):
         return ""
     last, number = tasks[-1], 0
@@ -110,14 +122,14 @@ def _attempts(tasks: Sequence[Task]) -> str:
         if not (ended_unasked(task) and task.status.state is last.status.state):
             break
         number, oldest = number + 1, task
-    # The record of the task that it replaced is deleted by now.
+    # If the oldest record is a restart, the records of earlier attempts have been deleted.
     at_least = "at least " if oldest is tasks[0] and oldest.reason == act.RESTART else ""
     times = f" {at_least}{number} times" if number > 1 else ""
     return f"{last.status.state.value}{times}: {_why_ended(last)}"
 
 
 def _why_ended(task: Task) -> str:
-    """The first line of why the task ended."""
+    """Returns the first line of an ended task's error, or of its status message if it has no error."""
     text = task.status.err or task.status.message
     return text.removeprefix("task: ").partition("\n")[0]
 

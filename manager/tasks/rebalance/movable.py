@@ -1,4 +1,12 @@
-"""Decides which tasks can be replaced on another node without losing data or a request. Pure."""
+"""Decides which tasks ``swarm rebalance`` can replace on another node without losing data or a request. Pure.
+
+A task may move only if all of this is true:
+
+- Its service is replicated, and has no unfinished update.
+- It is its slot's only wanted task, and is serving on a node that is ready and active.
+- It has no volume, bind mount, host port or device, and need not stay with a sidecar or a proxy.
+- Nothing suggests that it must not run twice for a moment.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -10,8 +18,11 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active, is_halte
 
 
 def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partners: Mapping[str, str]) -> str:
-    """Why a slot stays on its ``node``; empty if it may move. ``wanted`` are its tasks that are to run, and
-    ``partners`` says by the names of services what has to be on their nodes, such as ``a sidecar``."""
+    """Returns why rebalancing cannot move a slot off its ``node``, or an empty string if the slot may move.
+
+    ``wanted`` are the slot's tasks that are to run. ``partners`` maps the name of a service to what ties it to its
+    node, such as ``a sidecar``.
+    """
     spec = service.spec
     if spec.mode.kind != "replicated":
         return f"it belongs to a {spec.mode.kind} service"
@@ -32,7 +43,12 @@ def why_stays(service: Service, wanted: Sequence[Task], node: Node | None, partn
 
 
 def _runs_alone(service: Service, task: Task) -> bool:
-    """Outside projects, stop-first is the default and so says nothing about the service."""
+    """Returns whether the task may have to run alone, so that its replacement must not start beside it.
+
+    That is assumed for a Compose service that updates stop-first, and for a single replica that is neither a
+    server nor updated start-first. Outside Compose projects, stop-first is the default and so says nothing about
+    the service.
+    """
     order = update_order(service.spec)
     if order == STOP_FIRST and PROJECT_LABEL in service.spec.labels:
         return True

@@ -1,4 +1,4 @@
-"""Plans moves for the store's present state, and starts them."""
+"""Plans the moves of ``swarm rebalance`` for the store's current state, and starts them."""
 
 from collections.abc import AsyncIterator, Iterable, Iterator
 
@@ -20,7 +20,10 @@ from pyswarm.manager.tasks.scheduler.scheduler import take_snapshot
 
 
 async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
-    """The moves that even out the nodes. Raises FailedPrecondition during an upgrade."""
+    """Yields the moves that would even out the number of tasks on the nodes, without starting them.
+
+    Raises FailedPrecondition while a node's release is too old for rebalancing.
+    """
     _require_upgraded(view)
     snapshot = await take_snapshot(view, view, slices)
     partners, movable = _partners(view), list[Task]()
@@ -38,7 +41,7 @@ async def planned_moves(view: View, slices: Slices) -> AsyncIterator[TaskMove]:
 
 
 async def would_help(view: View, slices: Slices) -> bool:
-    """Whether there is a task to move now."""
+    """Returns whether ``swarm rebalance`` would move at least one task now."""
     try:
         return await anext(planned_moves(view, slices), None) is not None
     except FailedPrecondition:
@@ -46,8 +49,11 @@ async def would_help(view: View, slices: Slices) -> bool:
 
 
 def start_move(tx: Transaction, service: Service, slot: int, node_id: str) -> Task:
-    """Makes the slot's next task on the node, and returns it. The scheduler checks that it fits there. Raises
-    NotFound or FailedPrecondition."""
+    """Starts moving a slot to another node: creates the slot's next task for that node, and returns the task.
+
+    The scheduler later checks that the task fits there. Raises NotFound for an unknown node, and
+    FailedPrecondition if the slot cannot move.
+    """
     view = tx.view
     _require_upgraded(view)
     node, name = view.nodes.find(node_id), f"{service.spec.name}.{slot}"
@@ -69,6 +75,7 @@ def _require_upgraded(view: View) -> None:
 
 
 def _partners(view: View) -> dict[str, str]:
+    """Maps the name of each service that a proxy or a sidecar ties to its node to the words for that reason."""
     services = list(view.services.values())
     proxied = {view.services.find(each).spec.name: "to stay with its proxy" for each in proxy_links(services)}
     return proxied | {service.spec.task_template.pyswarm.network_service: "a sidecar" for service in services}

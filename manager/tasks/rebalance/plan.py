@@ -1,8 +1,11 @@
-"""Plans the moves that even out the nodes. Pure.
+"""Plans the moves that even out the number of tasks on the nodes. Pure.
 
-Each move takes a task from the busiest node that can give one to the idlest node that can take it, if that has at
-least two tasks fewer. So each move lowers the sum of the squared numbers of tasks, the plan ends, and the next one
-is empty. Like the scheduler, it counts tasks and not their size.
+- Each move takes a task from the busiest node that can give one to the idlest node that can take it.
+- The target must have at least two tasks fewer than the source. So each move lowers the sum of the squared numbers
+  of tasks, the plan ends, and the next plan is empty.
+- The target must pass the scheduler's filters, and have fewer tasks of the same service than the source.
+- No move makes the spread over a service's placement preferences less even.
+- Like the scheduler, the plan counts tasks and not their size.
 """
 
 from collections import Counter
@@ -18,13 +21,17 @@ from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot
 from pyswarm.manager.tasks.scheduler.requirements import generic_of
 from pyswarm.manager.tasks.scheduler.spread import levels_of, value_of
 
-#: With a smaller difference, a move would only swap the numbers of two nodes.
+#: How many tasks more the source must have than the target. With a smaller difference, a move would only swap the
+#: two nodes' numbers.
 MIN_DIFFERENCE = 2
 
 
 def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator[TaskMove | None]:
-    """The moves in their order, each counted in the snapshot at once. Yields None in between, so that the caller
-    can let others run."""
+    """Yields the moves of ``movable`` tasks that even out the nodes, and applies each move to the snapshot at
+    once.
+
+    Also yields None between moves, so that the caller can give way to the event loop.
+    """
     on_node: dict[str, list[Task]] = {}
     for task in sorted(movable, key=lambda task: (task.service_name, -task.slot)):
         on_node.setdefault(task.node_id, []).append(task)
@@ -44,6 +51,9 @@ def plan_moves(movable: Iterable[Task], snapshot: SchedulerSnapshot) -> Iterator
 
 
 def _uneven_pairs(idlest_first: list[NodeLoad]) -> Iterator[tuple[NodeLoad, NodeLoad]]:
+    """Yields the pairs of source and target whose loads differ enough: the busiest source and idlest target
+    first.
+    """
     for source in reversed(idlest_first):
         for target in idlest_first:
             if source.tasks - target.tasks < MIN_DIFFERENCE:
@@ -58,7 +68,11 @@ def _best_task(
     snapshot: SchedulerSnapshot,
     filters: dict[str, NodeFilters],
 ) -> Task | None:
-    """Of the tasks that may go to the target, one of the service whose spread gains most."""
+    """Returns the task to move from ``source`` to ``target``, or None if none of ``tasks`` should move there.
+
+    Among the tasks that fit on the target, it picks from the service that has the most tasks more on the source
+    than on the target. ``filters`` caches each service's filters.
+    """
     first_of = {task.service_id: task for task in reversed(list(tasks))}
     gains = {key: source.by_service[key] - target.by_service.get(key, 0) for key in first_of}
     for task in sorted(first_of.values(), key=lambda task: (-gains[task.service_id], task.service_name)):
@@ -72,7 +86,9 @@ def _best_task(
 
 
 def _keeps_spread(task: Task, source: NodeLoad, target: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
-    """Whether the tasks stay at least as evenly spread over each label of the service's preferences."""
+    """Returns whether moving the task keeps its service at least as evenly spread over its placement
+    preferences.
+    """
     levels, cluster = levels_of(task.spec.placement), snapshot.cluster
     for depth in range(1, len(levels) + 1):
         counts = Counter[tuple[str, ...]]()
@@ -85,10 +101,12 @@ def _keeps_spread(task: Task, source: NodeLoad, target: NodeLoad, snapshot: Sche
 
 
 def _branch(load: NodeLoad, levels: Iterable[str]) -> tuple[str, ...]:
+    """Returns the node's values of the labels in ``levels``."""
     return tuple(value_of(load, level) for level in levels)
 
 
 def _count_move(task: Task, target: NodeLoad, snapshot: SchedulerSnapshot) -> Task:
+    """Moves the task to ``target`` in the snapshot, and returns the moved task."""
     moved = replace(task, node_id=target.id, generic_resources=target.claim(generic_of(task.spec)))
     snapshot.cluster.unplace(task.id, task.node_id)
     snapshot.cluster.place(moved, target.id)

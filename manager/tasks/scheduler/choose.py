@@ -1,4 +1,4 @@
-"""Chooses nodes, one after another, for a group of tasks that share a service and a spec."""
+"""Chooses nodes, one after another, for a batch of tasks that share a service and a spec."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
@@ -11,7 +11,11 @@ from pyswarm.manager.tasks.scheduler.spread import SpreadRank, SpreadTree
 
 
 class Chooser(ABC):
-    """``avoided`` maps the nodes to use last to how often tasks failed there; fewer failures come first."""
+    """The base class of the strategies that pick a node for each task in a batch of equal tasks.
+
+    ``avoided`` maps the IDs of the nodes to use last to how often tasks failed there. Among these nodes, fewer
+    failures come first.
+    """
 
     def __init__(self, requirements: TaskRequirements, cluster: ClusterLoad, avoided: Mapping[str, int]) -> None:
         self.requirements = requirements
@@ -20,12 +24,15 @@ class Chooser(ABC):
 
     @abstractmethod
     def take(self) -> NodeLoad | None:
-        """Returns the node for the next task. The caller counts the task there before the next call."""
+        """Returns the node for the next task, or None if no node fits.
+
+        The caller must count the task on that node before the next call.
+        """
 
     @property
     @abstractmethod
     def fit(self) -> int:
-        """How many nodes were fit for the last task."""
+        """The number of nodes that passed the filters for the last task."""
 
     @property
     @abstractmethod
@@ -33,15 +40,16 @@ class Chooser(ABC):
         """How many nodes each filter ruled out for the last task."""
 
     def explain(self) -> str:
-        """Why the last task got no node."""
+        """Returns the ``no suitable node`` message that says why the last task got no node."""
         return explain(self.ruled_out)
 
 
 class IndexChooser(Chooser):
-    """Takes the best node of an order that the index keeps.
+    """Picks the least loaded suitable node for each task, from the rankings that ``NodeIndex`` caches.
 
-    While a service has tasks on few nodes, it uses the order that all services share: the best node without one of
-    its tasks is the best of all. Only when no such node is left does the service get an order of its own.
+    While a service has tasks on few nodes, it uses the ranking that all services with the same requirements share,
+    because the best node without a task of the service is the best of all. The service gets a ranking of its own
+    when no such node is left, or when it has tasks on many nodes.
     """
 
     #: The shared order is used while at most this many nodes with the service's tasks have to be skipped.
@@ -65,6 +73,9 @@ class IndexChooser(Chooser):
         return self._without_own() or self._best() or self._avoided()
 
     def _without_own(self) -> NodeLoad | None:
+        """Returns the best node of the shared ranking that has no task of the service and is not avoided, or
+        None.
+        """
         if self._shared is None:
             return None
         own = self.cluster.of_service(self.requirements.service_id)
@@ -72,10 +83,12 @@ class IndexChooser(Chooser):
         return self._shared.take({*own, *self.avoided} if self.avoided else own)
 
     def _best(self) -> NodeLoad | None:
+        """Returns the best node of the service's own ranking that is not avoided, or None."""
         self._order = self._index.order(self.requirements)
         return self._order.take(self.avoided)
 
     def _avoided(self) -> NodeLoad | None:
+        """Returns the suitable node with the fewest failures among the avoided nodes, or None."""
         loads = (self.cluster.loads[node_id] for node_id in self.avoided if node_id in self.cluster.loads)
         fit = [load for load in loads if self._order.filters.failed(load) is None]
         return min(fit, key=self._bad_rank, default=None)
@@ -93,7 +106,10 @@ class IndexChooser(Chooser):
 
 
 class SpreadChooser(Chooser):
-    """Spreads tasks over the values of labels first. Looks at every node once for the whole group."""
+    """Picks nodes so that a service's tasks are spread evenly over the labels of its placement preferences.
+
+    It ranks all nodes once for the whole batch of tasks.
+    """
 
     def __init__(
         self,

@@ -1,7 +1,8 @@
-"""Placement constraints: ``KEY == VALUE``, ``KEY != VALUE`` and ``KEY in (VALUE, VALUE)``. Pure.
+"""Parses and evaluates placement constraints: ``KEY == VALUE``, ``KEY != VALUE`` and ``KEY in (VALUE, VALUE)``.
+Pure.
 
-Grammar, keys and comparison are Docker's; ``in`` is ours. What Docker stores and then never matches, such as a key
-that does not exist, is refused.
+The grammar, the keys and the comparison are Docker's, and ``in`` is pyswarm's addition. A constraint that Docker
+would store and then never match, such as one with an unknown key, is refused.
 """
 
 import ipaddress
@@ -36,7 +37,9 @@ _Networks = tuple[tuple[int, int, frozenset[int]], ...]
 
 
 class Constraint(msgspec.Struct, frozen=True):
-    """One requirement: the key's value is one of ``values`` or, with ``negated``, none of them."""
+    """A parsed placement constraint: the node's value for ``key`` must be in ``values``, or with ``negated`` must
+    not.
+    """
 
     text: str
     key: str
@@ -46,13 +49,13 @@ class Constraint(msgspec.Struct, frozen=True):
     networks: _Networks = ()
 
     def matches(self, node: Node) -> bool:
-        """Whether a node fulfils it."""
+        """Returns whether the node meets this constraint."""
         actual = self.read(node)
         found = _ip_is_in(actual, self.networks) if self.key == "node.ip" else actual.lower() in self.values
         return found != self.negated
 
     def read(self, node: Node) -> str:
-        """The key's value on a node; empty for a label that the node does not have."""
+        """Returns the node's value for the constraint's key, which is empty for a label that the node lacks."""
         if self.key.startswith("node.labels."):
             return node.spec.labels.get(self.key.removeprefix("node.labels."), "")
         if self.key.startswith("engine.labels."):
@@ -61,18 +64,22 @@ class Constraint(msgspec.Struct, frozen=True):
 
 
 def parse(texts: Iterable[str]) -> tuple[Constraint, ...]:
-    """Reads constraints; raises InvalidArgument for the first invalid one."""
+    """Parses placement constraints. Raises InvalidArgument for the first invalid constraint."""
     return _parse_all(tuple(texts))
 
 
 @lru_cache(maxsize=64)
 def _parse_all(texts: tuple[str, ...]) -> tuple[Constraint, ...]:
-    """Cached, as a service's constraints are read for each of its tasks."""
+    """Parses placement constraints, with a cache, because a service's constraints are read for each of its
+    tasks.
+    """
     return tuple(_parse(text) for text in texts)
 
 
 def require_satisfiable(constraints: Iterable[Constraint]) -> None:
-    """Raises InvalidArgument if no node whatsoever could fulfil all of them."""
+    """Raises InvalidArgument if the constraints contradict each other or name an unknown role, so that no node can
+    match.
+    """
     by_key: dict[str, list[Constraint]] = {}
     for constraint in constraints:
         if constraint.key == "node.role":
@@ -93,8 +100,9 @@ def require_satisfiable(constraints: Iterable[Constraint]) -> None:
 
 
 def readable(texts: Iterable[str]) -> tuple[Constraint, ...] | None:
-    """Reads stored constraints; None, which no node fulfils, if a newer release stored some that are unknown
-    here."""
+    """Parses stored constraints, or returns None if this release cannot read them because a newer release stored
+    them.
+    """
     try:
         return parse(texts)
     except InvalidArgument:
@@ -102,7 +110,9 @@ def readable(texts: Iterable[str]) -> tuple[Constraint, ...] | None:
 
 
 def fits(constraints: Iterable[Constraint] | None, node: Node) -> bool:
-    """Whether a node fulfils all constraints. None stands for unreadable ones, which no node fulfils."""
+    """Returns whether the node meets all constraints. None stands for unreadable constraints, which no node
+    meets.
+    """
     return constraints is not None and all(constraint.matches(node) for constraint in constraints)
 
 
@@ -133,7 +143,10 @@ def _parse(text: str) -> Constraint:
 
 
 def _listed(inner: str, text: str) -> tuple[str, ...]:
-    """The values of an ``in``, whose parentheses may be left out."""
+    """Returns the values in the list of an ``in`` constraint, whose parentheses are optional.
+
+    ``text`` is the whole constraint, for the InvalidArgument that unbalanced parentheses raise.
+    """
     if inner.startswith("(") and inner.endswith(")"):
         inner = inner[1:-1]
     values = tuple(value.strip() for value in inner.split(","))
@@ -145,7 +158,10 @@ def _listed(inner: str, text: str) -> tuple[str, ...]:
 
 
 def _known(key: str, text: str) -> str:
-    """Keys are compared without regard to case, names of labels are not."""
+    """Returns a constraint's key in lower case, except for a label's name, which is case-sensitive.
+
+    Raises InvalidArgument for an unknown key. ``text`` is the whole constraint, for that message.
+    """
     lowered = key.lower()
     for prefix in _LABELS:
         if lowered.startswith(prefix) and len(key) > len(prefix):
@@ -158,6 +174,7 @@ def _known(key: str, text: str) -> str:
 
 
 def _networks(values: Iterable[str], text: str) -> _Networks:
+    """Parses the addresses and networks of a ``node.ip`` constraint, and groups them by IP version and size."""
     by_size: dict[tuple[int, int], set[int]] = {}
     for value in dict.fromkeys(values):
         try:

@@ -1,23 +1,26 @@
-"""Remembers on which nodes tasks failed lately, so that these are used last."""
+"""Remembers on which nodes tasks have failed recently, so that the scheduler uses these nodes last."""
 
 from collections import deque
 from collections.abc import Mapping
 
 from pyswarm.common.types import Task
 
-#: A node on which a version of a service failed this often lately is used last for it.
+#: After this many failures of one version of a service within ``FAILURE_MEMORY_S``, a node is used last for that
+#: version.
 FAILURES_TO_AVOID = 5
 FAILURE_MEMORY_S = 300.0
 #: How many failures of one version on one node are remembered.
 MAX_REMEMBERED = 100
-#: With more versions of services than this, those that have not failed lately are forgotten.
+#: The number of service versions above which the versions without a recent failure are forgotten.
 MAX_VERSIONS = 1_000
 
 Key = tuple[str, int]
 
 
 class Failures:
-    """Counts failures by service and version of its spec, so that a corrected spec starts without any."""
+    """Records recent task failures for each node, service and spec version, so that a corrected spec starts
+    afresh.
+    """
 
     def __init__(self) -> None:
         self._at_s: dict[Key, dict[str, deque[float]]] = {}
@@ -32,7 +35,9 @@ class Failures:
             self._forget_older(at_s - FAILURE_MEMORY_S)
 
     def avoided(self, task: Task, now_s: float) -> Mapping[str, int]:
-        """The nodes on which tasks like this one keep failing, and how often they did lately."""
+        """Returns the nodes on which the task's service and spec version keep failing, with their recent failure
+        counts.
+        """
         by_node = self._at_s.get((task.service_id, task.spec_version))
         if not by_node:
             return {}

@@ -17,8 +17,10 @@ from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
 
 class Filter(ABC):
-    """One condition that a node has to meet for tasks with the same wants. ``changes_with_load`` says that a node
-    which met it may fail it once it has more tasks."""
+    """One condition that a node must meet to run tasks with the given requirements.
+
+    ``changes_with_load`` says that a node which has met the condition may fail it once the node has more tasks.
+    """
 
     name = ""
     changes_with_load = False
@@ -28,20 +30,20 @@ class Filter(ABC):
 
     @property
     def applies(self) -> bool:
-        """Whether it can rule out any node."""
+        """Whether the filter can rule out any node for these requirements. If not, it is skipped."""
         return True
 
     @abstractmethod
     def check(self, load: NodeLoad) -> bool:
-        """Whether the node may run such a task."""
+        """Returns whether the node meets this filter's condition."""
 
     @abstractmethod
     def explain(self, nodes: int) -> str:
-        """Why that many nodes were ruled out, as ``service ps`` shows it."""
+        """Returns the reason why this filter ruled out that many nodes, as ``service ps`` shows it."""
 
 
 class ReadyFilter(Filter):
-    """The node is ready, and neither paused nor drained."""
+    """Accepts the nodes that are ready, and neither paused nor drained."""
 
     name = "ready"
 
@@ -54,7 +56,7 @@ class ReadyFilter(Filter):
 
 
 class EngineFilter(Filter):
-    """The node's engine works."""
+    """Accepts the nodes that report no error of their Docker Engine."""
 
     name = "engine"
 
@@ -66,7 +68,10 @@ class EngineFilter(Filter):
 
 
 class ResourceFilter(Filter):
-    """The node has as much left unreserved as the task reserves. Limits do not count."""
+    """Accepts the nodes that have enough unreserved CPU, memory and generic resources for the task's reservations.
+
+    Resource limits do not count.
+    """
 
     name = "resources"
     changes_with_load = True
@@ -88,8 +93,10 @@ class ResourceFilter(Filter):
 
 
 class PluginFilter(Filter):
-    """The node's engine has the drivers for the task's volumes and logs. An engine that reports no log drivers at
-    all is too old to report them, and passes."""
+    """Accepts the nodes whose engine has the task's volume drivers and log driver.
+
+    An engine that reports no log drivers at all is too old to report them, and passes that part of the check.
+    """
 
     name = "plugins"
 
@@ -114,7 +121,7 @@ class PluginFilter(Filter):
 
 
 class AgentFilter(Filter):
-    """The node's release of pyswarm knows what the task needs."""
+    """Accepts the nodes whose release of pyswarm is new enough for the features that the task uses."""
 
     name = "release"
 
@@ -130,7 +137,7 @@ class AgentFilter(Filter):
 
 
 class OptionsFilter(Filter):
-    """The node's engine and kernel can apply the task's options."""
+    """Accepts the nodes whose engine and kernel can apply the task's container options."""
 
     name = "options"
 
@@ -147,7 +154,7 @@ class OptionsFilter(Filter):
 
 
 class EncryptionFilter(Filter):
-    """The node can run the task's encrypted networks."""
+    """Accepts only nodes with a WireGuard key, if the task is on an encrypted network."""
 
     name = "encryption"
 
@@ -163,7 +170,7 @@ class EncryptionFilter(Filter):
 
 
 class ConstraintFilter(Filter):
-    """The node meets the constraints of the task's spec."""
+    """Accepts the nodes that meet the task's placement constraints."""
 
     name = "constraints"
 
@@ -183,7 +190,7 @@ class ConstraintFilter(Filter):
 
 
 class PlatformFilter(Filter):
-    """The node's platform is one that the task's image is made for."""
+    """Accepts the nodes whose operating system and architecture can run the task's image."""
 
     name = "platform"
 
@@ -200,8 +207,10 @@ class PlatformFilter(Filter):
 
 
 class HostPortFilter(Filter):
-    """The ports that the task publishes in mode ``host`` are free: no other task publishes them on the node, and
-    the host does not listen on them itself."""
+    """Accepts the nodes on which the ports that the task publishes in mode ``host`` are free.
+
+    A port is free if no other task publishes it on the node, and the host does not listen on it itself.
+    """
 
     name = "host ports"
     changes_with_load = True
@@ -220,7 +229,7 @@ class HostPortFilter(Filter):
 
 
 class MaxReplicasFilter(Filter):
-    """The node has fewer of the service's tasks than one node may have."""
+    """Accepts the nodes that have fewer tasks of the service than its ``--replicas-max-per-node``."""
 
     name = "max replicas"
     changes_with_load = True
@@ -237,7 +246,7 @@ class MaxReplicasFilter(Filter):
 
 
 class VolumesFilter(Filter):
-    """The node has the data of all the task's volumes, unless they have no data anywhere yet."""
+    """Accepts only the node that has the data of all the task's volumes, or any node if they have no data yet."""
 
     name = "volumes"
 
@@ -253,7 +262,7 @@ class VolumesFilter(Filter):
 
 
 class OutdatedFilter(Filter):
-    """The node has no outdated copy at the task's paths."""
+    """Rejects the nodes that have an outdated copy of the data at a host path that the task mounts."""
 
     name = "outdated data"
 
@@ -269,7 +278,7 @@ class OutdatedFilter(Filter):
 
 
 class ShareFilter(Filter):
-    """The node has mounted the network file systems that the task's paths are on."""
+    """Accepts the nodes that have mounted the network file systems on which the task's host paths lie."""
 
     name = "network file systems"
 
@@ -286,7 +295,7 @@ class ShareFilter(Filter):
 
 
 class FileSystemFilter(Filter):
-    """The node has the programs that make the file systems of the task's new volumes."""
+    """Accepts the nodes that have the programs to create the file systems of the task's new volumes."""
 
     name = "file systems"
 
@@ -303,12 +312,12 @@ class FileSystemFilter(Filter):
 
     @property
     def packages(self) -> str:
-        """The packages that the task needs."""
+        """The names of the system packages that provide these file systems, joined with "or" for a message."""
         return " or ".join(sorted({FILE_SYSTEM_PACKAGES[v.file_system] for v in self.requirements.new_volumes}))
 
 
 class DrbdFilter(Filter):
-    """The node can be the primary of the task's new volumes with a synchronous standby."""
+    """Accepts only nodes that can be a DRBD primary, if a new volume of the task has a synchronous standby."""
 
     name = "DRBD"
 
@@ -324,8 +333,10 @@ class DrbdFilter(Filter):
 
 
 class VolumeSpaceFilter(Filter):
-    """The node has the task's new volumes already, or the space for them. One that has not reported its space yet
-    passes, and rejects the task itself if need be."""
+    """Accepts the nodes that have disk space for the task's new volumes, or that have these volumes already.
+
+    A node that has not reported its space yet passes, and rejects the task itself if need be.
+    """
 
     name = "volume space"
     changes_with_load = True
@@ -343,7 +354,7 @@ class VolumeSpaceFilter(Filter):
 
 
 class PolicyFilter(Filter):
-    """The swarm's present policy allows the node to run what the task asks for."""
+    """Accepts the nodes on which the swarm's current policy allows the permissions that the task needs."""
 
     name = "policy"
 
@@ -365,8 +376,7 @@ class PolicyFilter(Filter):
 
 
 class NodeFilters:
-    """The filters that can rule out a node for tasks with the same wants, in the order in which they are
-    applied."""
+    """Checks nodes against all filters that apply to tasks with the given requirements, in a fixed order."""
 
     def __init__(self, requirements: TaskRequirements, policy: Policy) -> None:
         every: tuple[Filter, ...] = (
@@ -392,14 +402,17 @@ class NodeFilters:
         self._with_load = tuple(f for f in self.in_order if f.changes_with_load)
 
     def failed(self, load: NodeLoad) -> Filter | None:
-        """The first filter that rules the node out."""
+        """Returns the first filter that rules the node out, or None if the node passes all filters."""
         for condition in self.in_order:
             if not condition.check(load):
                 return condition
         return None
 
     def overloaded(self, load: NodeLoad) -> Filter | None:
-        """The first filter that rules out a node which passed before and may have more tasks now."""
+        """Returns the first load-dependent filter that rules the node out, or None if there is none.
+
+        This is the shorter check for a node that has passed all filters before, and may have more tasks now.
+        """
         for condition in self._with_load:
             if not condition.check(load):
                 return condition
@@ -407,12 +420,17 @@ class NodeFilters:
 
 
 def facts_of(node: Node | None) -> tuple[object, ...]:
-    """The parts of a node that filters look at. While these are equal, a filter's result for the node holds."""
+    """Returns the fields of a node that filters read. While these fields stay equal, a filter's result stays
+    valid.
+    """
     return (node.spec, node.description, node.status.state, node.status.addr) if node is not None else ()
 
 
 def explain(ruled_out: Mapping[Filter, int]) -> str:
-    """Docker's words, the most frequent cause first."""
+    """Returns Docker's ``no suitable node (...)`` message, with the most frequent cause first.
+
+    ``ruled_out`` says how many nodes each filter ruled out.
+    """
     found = [(nodes, f) for f, nodes in ruled_out.items() if nodes]
     if not found:
         return "no suitable node"
@@ -421,7 +439,9 @@ def explain(ruled_out: Mapping[Filter, int]) -> str:
 
 
 def explain_all(filters: NodeFilters, loads: Iterable[NodeLoad]) -> str:
-    """The same as ``explain`` says, found by looking at every node."""
+    """Runs the filters on every node, and returns the ``no suitable node (...)`` message for the rejected
+    nodes.
+    """
     ruled_out = dict.fromkeys(filters.in_order, 0)
     for load in loads:
         failed = filters.failed(load)
@@ -431,12 +451,12 @@ def explain_all(filters: NodeFilters, loads: Iterable[NodeLoad]) -> str:
 
 
 def count(nodes: int) -> str:
-    """``1 node``, ``2 nodes``."""
+    """Returns ``1 node`` or ``N nodes``."""
     return f"{nodes} node" if nodes == 1 else f"{nodes} nodes"
 
 
 def is_platform(actual: Platform, wanted: Platform) -> bool:
-    """Whether a node of the ``actual`` platform runs images for the ``wanted`` one."""
+    """Returns whether a node of the ``actual`` platform can run images for the ``wanted`` platform."""
     if wanted.architecture and architecture(wanted.architecture) != architecture(actual.architecture):
         return False
     return not wanted.os or wanted.os.lower() == actual.os.lower()

@@ -1,8 +1,8 @@
-"""Keeps count of a node's generic resources and of those that tasks have.
+"""Counts the generic resources of a node that its tasks have been given.
 
-A kind of resource is either counted (three licences) or named (GPU-1, GPU-2). A task asks for a number of a kind;
-if the kind is named, it is told which ones it got. It can also ask for one by name, as ``kind=name``, which counts
-towards the number that it asks for of that kind.
+A kind of resource is either counted (three licences) or named (GPU-1, GPU-2). A task asks for a number of a kind.
+If the kind is named, the task is told which names it got. A task can also ask for a single resource as
+``kind=name``, which counts towards its number of that kind.
 """
 
 from collections import Counter
@@ -12,14 +12,14 @@ from pyswarm.common.types.node import DiscreteGenericResource, GenericResource, 
 
 
 class GenericStock:
-    """The generic resources that the tasks of one node have."""
+    """Tracks which generic resources of one node, such as GPUs, its tasks have been given."""
 
     def __init__(self) -> None:
         self._counted: Counter[str] = Counter()
         self._named: Counter[tuple[str, str]] = Counter()
 
     def add(self, claimed: Iterable[GenericResource], sign: int = 1) -> None:
-        """Counts what a task was given; with ``sign=-1`` it is given back."""
+        """Counts the resources that a task was given as used, or with ``sign=-1`` as free again."""
         for resource in claimed:
             named, discrete = resource.named_resource_spec, resource.discrete_resource_spec
             if named is not None:
@@ -28,7 +28,10 @@ class GenericStock:
                 self._counted[discrete.kind] += sign * discrete.value
 
     def free(self, kind: str, total: Iterable[GenericResource]) -> int:
-        """How many of a kind are left of ``total``; for a single one, ``kind=name``, 1 or 0."""
+        """Returns how many resources of a kind are still free, out of the node's ``total``.
+
+        For a single named resource, written as ``kind=name``, the result is 1 or 0.
+        """
         kind, _, thing = kind.partition("=")
         names, number = self._left(kind, total)
         if thing:
@@ -38,7 +41,10 @@ class GenericStock:
     def claim(
         self, wanted: Iterable[tuple[str, int]], total: Iterable[GenericResource]
     ) -> tuple[GenericResource, ...]:
-        """Picks what a task that asks for ``wanted`` is given; that much must be free."""
+        """Returns the free resources to give to a task that asks for ``wanted``, without counting them as used.
+
+        ``wanted`` has pairs of kind and number. The caller must have checked that so many are free.
+        """
         found: list[GenericResource] = []
         total, wanted = tuple(total), tuple(wanted)
         things = {kind for kind, _ in wanted if "=" in kind}
@@ -60,7 +66,9 @@ class GenericStock:
         return tuple(found)
 
     def _left(self, kind: str, total: Iterable[GenericResource]) -> tuple[list[str] | None, int]:
-        """The free names of a kind, None if it is only counted, and how many are free."""
+        """Returns the names of a kind's free resources, and their number. The names are None if the kind is only
+        counted.
+        """
         names: list[str] = []
         has_names, number = False, 0
         for resource in total:

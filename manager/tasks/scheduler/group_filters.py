@@ -1,4 +1,7 @@
-"""Decides which nodes can run all the tasks of a group (``manager.resources.volume_records.groups``). Pure."""
+"""Decides which nodes can run all the tasks of a group. Pure.
+
+A group is a set of slots that must be on one node (``manager.resources.volume_records.groups``).
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -15,8 +18,11 @@ from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
 
 class GroupFilters:
-    """The filters of each service, and those for what the tasks take together. A slot that was scaled away takes
-    nothing, but its constraints count, as it may come back."""
+    """Checks whether a node can run all tasks of a group, which is a set of slots that must be on one node.
+
+    It applies each service's own filters, and then filters for the resources that the tasks need together. A slot
+    that was scaled away needs no resources, but its constraints count, because it may come back.
+    """
 
     def __init__(
         self,
@@ -41,7 +47,10 @@ class GroupFilters:
         self.in_order = (*self._owners, *NodeFilters(_total(lasting, jobs), policy).in_order)
 
     def failed(self, load: NodeLoad) -> Filter | None:
-        """The first filter that rules the node out. The group's own tasks there do not count as its load."""
+        """Returns the first filter that rules the node out for the group, or None if the node passes.
+
+        The group's own tasks on the node do not count as load.
+        """
         own = (t for t in self._cluster.tasks_on(load.id) if t.node_id and (t.service_id, t.slot) in self._slots)
         with ExitStack() as stack:
             for task in own:
@@ -49,23 +58,35 @@ class GroupFilters:
             return next((condition for condition in self.in_order if not condition.check(load)), None)
 
     def owner(self, condition: Filter) -> Service | None:
-        """The service that asks for a condition; None if the group does as a whole."""
+        """Returns the service whose requirements a filter checks, or None if the filter is for the group as a
+        whole.
+        """
         return None if isinstance(condition, ReadyFilter | EngineFilter) else self._owners.get(condition)
 
 
 def wanted_tasks(group: Group) -> list[Task]:
-    """The tasks that the group would get on a new node."""
+    """Returns the tasks that the group's slots would get on a new node, leaving out slots that were scaled
+    away.
+    """
     slots = ((group.services[service_id], number) for service_id, number in group.slots)
     return [next_task(service, number) for service, number in slots if number <= slot_count(service)]
 
 
 def _runs_first(service: Service) -> bool:
-    """A scheduled job runs beside the others, so it needs room of its own."""
+    """Returns whether the service is a job without a schedule, which is assumed to finish before its group's
+    services.
+
+    A scheduled job runs beside the other services, so it needs room of its own.
+    """
     return service.spec.mode.is_job and service.schedule is None
 
 
 def _total(lasting: list[TaskRequirements], jobs: list[TaskRequirements]) -> TaskRequirements:
-    """A job needs room only by itself: others often wait for its end, and then take that room."""
+    """Returns the resources and new volumes that a group of tasks needs on its node.
+
+    The reservations of the ``lasting`` tasks are summed. Each of the ``jobs`` only has to fit by itself, because
+    other tasks often wait for its end, and then take its room.
+    """
 
     def most(amount: Callable[[TaskRequirements], int]) -> int:
         return max([sum(map(amount, lasting)), *map(amount, jobs)])

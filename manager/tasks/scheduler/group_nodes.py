@@ -1,5 +1,8 @@
-"""Chooses the node of a group (``manager.resources.volume_records.groups``) whose volumes do not exist yet, and
-keeps its other tasks there. Pure."""
+"""Chooses the node of a group whose volumes do not exist yet, and keeps the group's other tasks there. Pure.
+
+A group is a set of slots that must be on one node, because they share volumes, a network namespace or a proxy such
+as Traefik (``manager.resources.volume_records.groups``).
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -18,7 +21,10 @@ from pyswarm.manager.tasks.scheduler.port_hosts import port_host_of
 
 
 class GroupNodes:
-    """Lasts for one round of planning. From then on, the group's volumes say where it is."""
+    """Chooses and remembers the node of each group, which is a set of slots that must be on one node.
+
+    An instance lasts for one round of planning. After that round, the group's volumes say where the group is.
+    """
 
     def __init__(
         self, groups: Groups | None = None, find_node: Callable[[str], Node | None] = lambda _node_id: None
@@ -30,7 +36,10 @@ class GroupNodes:
         self._errors: dict[Slot, str] = {}
 
     def group_of(self, task: Task) -> Group | None:
-        """The task's group, if it has or awaits other slots."""
+        """Returns the group of slots with which the task must share a node, or None if it need not share a node.
+
+        A single slot counts as a group while it waits for other services to be deployed.
+        """
         shares_volumes = task.spec.container_spec.mounts and PROJECT_LABEL in task.service_labels
         if not (shares_volumes or self._groups.shares_network(task.service_id) or self._has_proxies(task)):
             return None
@@ -48,8 +57,11 @@ class GroupNodes:
         return None if group is None else port_host_of(group, self._find_node)
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """The node of the task's group, or its port host; an empty set if the volumes that it needs are on
-        several; None if it has none yet."""
+        """Returns the ID of the node that the task's group or its published ports tie it to, as a set.
+
+        The set is empty if the volumes that the task needs are on several nodes. Returns None if nothing ties the
+        task to a node yet.
+        """
         if (port_host := self.port_host(task)) is not None:
             return frozenset([port_host.id])
         if (group := self.group_of(task)) is None:
@@ -60,11 +72,18 @@ class GroupNodes:
         return frozenset([home]) if home else None
 
     def _needed(self, slot: Slot) -> tuple[Volume, ...]:
-        """The volumes without which a slot cannot run. Those that are merely behind the same proxy are not."""
+        """Returns the volumes without which a slot cannot run, leaving out those that only share a proxy with the
+        slot.
+        """
         return self._groups.without_proxies.of_slot(slot).volumes
 
     def _home(self, group: Group) -> str:
-        """A proxy can join volumes that are on several nodes. Its own count first then."""
+        """Returns the ID of the node on which a group belongs, or an empty string if it has no node yet.
+
+        That is the node with most of the group's volumes, or else its port host, or else the node chosen in this
+        round. A proxy can join volumes on several nodes into one group. If the proxy needs volumes itself, only
+        these count.
+        """
         proxies = (slot for slot in group.slots if is_proxy(group.services[slot.service_id]))
         volumes = [volume for slot in proxies for volume in self._needed(slot)] or group.volumes
         counts = Counter(volume.node_id for volume in volumes)
@@ -74,14 +93,21 @@ class GroupNodes:
         return self._chosen.get(group.slots[0], "") if port_host is None else port_host.id
 
     def proxy_nodes(self, group: Group, cluster: ClusterLoad) -> set[str]:
-        """The nodes on which the group's proxies run, or else the services behind them."""
+        """Returns the IDs of the nodes that run the group's proxies or, if none does, the services behind the
+        proxies.
+        """
         linked = [service for service in group.services.values() if service.id in self._groups.proxied]
         of_proxies = {node for service in filter(is_proxy, linked) for node in cluster.of_service(service.id)}
         return of_proxies or {node for service in linked for node in cluster.of_service(service.id)}
 
     def elsewhere(self, task: Task, node_id: str, cluster: ClusterLoad) -> Iterator[Task]:
-        """If ``node_id`` is the node of the task's group, and that has a proxy: its tasks that run on other nodes,
-        and that no data keeps there. They were placed before the group formed."""
+        """Yields the tasks that should follow ``task`` to the node ``node_id``, because they share a proxy with
+        it.
+
+        These are the tasks of the proxy and of the services behind it that run on other nodes, and that no data
+        keeps there. They were placed before the group formed. Yields nothing unless ``node_id`` is the group's
+        node.
+        """
         group = self.group_of(task)
         linked = group.services.keys() & self._groups.proxied.keys() if group is not None else set()
         if group is None or not linked or self._home(group) != node_id:
@@ -96,8 +122,10 @@ class GroupNodes:
     def choose(
         self, task: Task, group: Group, filters: Callable[[], GroupFilters], loads: Iterable[NodeLoad]
     ) -> str:
-        """Gives the group the first of ``loads`` that can run all of it. Returns why there is none, or else
-        nothing."""
+        """Assigns the group to the first node in ``loads`` that can run all its tasks.
+
+        Returns an empty string on success, and otherwise the reason why the group has no node.
+        """
         key = group.slots[0]
         if key not in self._errors:
             self._errors[key] = why_incomplete(group) or self._choose(task, group, filters(), loads)
@@ -113,7 +141,11 @@ class GroupNodes:
         return why_no_node(task, group, filters, ruled_out)
 
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
-        """Says where the group is that a task without data of its own has to join; else empty."""
+        """Returns a text that says on which nodes the volumes of the task's group are.
+
+        The text explains why a task without data of its own is tied to a node. It is empty if the task has no
+        group, or the group has no volumes.
+        """
         group = self.group_of(task)
         if group is None or not group.volumes:
             return ""
@@ -130,31 +162,37 @@ class GroupNodes:
 
 
 def why_incomplete(group: Group) -> str:
-    """Says which services the group waits for; empty if it has all."""
+    """Returns a text that names the group's services which are not deployed yet, or an empty string if all
+    exist.
+    """
     if not (awaited := _awaited(group)):
         return ""
     return f"it shares a volume with {abridged(awaited)}, which 'pyswarm compose up' has yet to deploy"
 
 
 def why_no_node(task: Task, group: Group, filters: GroupFilters, ruled_out: dict[Filter, int]) -> str:
-    """Docker's words for a group, the most frequent cause first."""
+    """Returns Docker's ``no suitable node (...)`` message for a group of tasks, with the most frequent cause
+    first.
+    """
     causes = sorted((f for f, nodes in ruled_out.items() if nodes), key=lambda f: -ruled_out[f])
     texts = (_explained(task, filters, condition, ruled_out[condition]) for condition in causes)
     return f"no suitable node ({'; '.join([_sharing(task, group), *texts])})"
 
 
 def _explained(task: Task, filters: GroupFilters, condition: Filter, nodes: int) -> str:
-    """Why that many nodes were ruled out, and for which service."""
+    """Returns why a filter ruled out that many nodes, with the name of the service that the filter is for."""
     owner = filters.owner(condition)
     return condition.explain(nodes) + (f" for {name_for(task, owner)}" if owner is not None else "")
 
 
 def _awaited(group: Group) -> list[str]:
+    """Returns the names of the services that are declared to be in the group, but are not in it yet."""
     specs = [service.spec for service in group.services.values()]
     return sorted({name for spec in specs for name in spec.pyswarm.placed_with} - {spec.name for spec in specs})
 
 
 def _sharing(task: Task, group: Group) -> str:
+    """Returns the sentence that says which services must be on one node, and what they share."""
     names = sorted({name_for(task, service) for service in group.services.values()})
     what = "a network" if any(owner_name(service.spec) for service in group.services.values()) else "volumes"
     what = "a proxy" if any(map(is_proxy, group.services.values())) else what
@@ -162,6 +200,9 @@ def _sharing(task: Task, group: Group) -> str:
 
 
 def name_for(task: Task, service: Service) -> str:
-    """A service's name for those who may see the task, and perhaps no other stack."""
+    """Returns the service's name for a message about the task, or ``another stack`` if their stacks differ.
+
+    A user who may see the task may not be allowed to see other stacks.
+    """
     is_own = service.spec.labels.get(STACK_LABEL) == task.service_labels.get(STACK_LABEL)
     return service.spec.name if is_own else "another stack"

@@ -16,12 +16,16 @@ from pyswarm.manager.tasks.scheduler.ladder import Height, Ladder
 from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad, NodeLoad
 from pyswarm.manager.tasks.scheduler.requirements import TaskRequirements
 
-#: How many orders are kept. Each holds an entry for each node.
+#: How many ``NodeOrder`` objects are cached. Each holds an entry for each node.
 MAX_ORDERS = 128
 
 
 class NodeOrder:
-    """The fit nodes for one ``TaskRequirements``, and why the others are not."""
+    """A ranking of the nodes that meet one ``TaskRequirements``, best first, kept up to date as the cluster
+    changes.
+
+    It also records which filter ruled out each other node.
+    """
 
     def __init__(self, requirements: TaskRequirements, cluster: ClusterLoad, filters: NodeFilters) -> None:
         self.filters = filters
@@ -37,7 +41,7 @@ class NodeOrder:
 
     @property
     def fit(self) -> int:
-        """How many nodes are fit, as far as is known."""
+        """The number of nodes that passed the filters when they were last checked."""
         return len(self._filed)
 
     @property
@@ -46,7 +50,10 @@ class NodeOrder:
         return self._counts
 
     def take(self, skip: Container[str] = ()) -> NodeLoad | None:
-        """Returns the best node that is not in ``skip``. The caller counts the task there before the next call."""
+        """Returns the best suitable node whose ID is not in ``skip``, or None if there is none.
+
+        The caller must count the task on that node before the next call.
+        """
         self._catch_up()
         ladder, filed = self._ladder, self._filed
         aside: list[tuple[Height, str]] = []
@@ -80,10 +87,12 @@ class NodeOrder:
         return load.rank(self._requirements.service_id)[:-1]
 
     def _file(self, node_id: str, height: Height) -> None:
+        """Enters the node into the ranking at this height, which invalidates its earlier entries."""
         self._filed[node_id] = height
         self._ladder.add(height, node_id)
 
     def _catch_up(self) -> None:
+        """Checks the nodes again that have changed since the last call, or all nodes if too many have changed."""
         touched = self._cluster.touched
         if touched.end == self._caught_up_to:
             return
@@ -130,7 +139,7 @@ class NodeOrder:
 
 
 class NodeIndex:
-    """The orders in use lately."""
+    """A cache of node rankings (``NodeOrder``) for the most recently used task requirements."""
 
     def __init__(self, cluster: ClusterLoad, policy: Policy) -> None:
         self._cluster = cluster
@@ -141,7 +150,7 @@ class NodeIndex:
         return len(self._orders)
 
     def order(self, requirements: TaskRequirements) -> NodeOrder:
-        """The fit nodes for ``requirements``."""
+        """Returns the ranking of the nodes that meet ``requirements``, and builds it if it is not cached."""
         found = self._orders.get(requirements)
         if found is None:
             found = self._orders[requirements] = NodeOrder(

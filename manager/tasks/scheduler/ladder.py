@@ -10,14 +10,17 @@ doubles.
 import heapq
 from bisect import insort
 
-#: How many removed ids may lie at the beginning of a step before they are cut off.
+#: How many removed IDs may stay at the beginning of a step's list before they are cut off.
 _MAX_TAKEN = 64
 
 Height = tuple[int, ...]
 
 
 class Ladder:
-    """Pairs of a height, which is a rank without the node's id, and that id. A pair may be in it twice."""
+    """A priority queue of node IDs, ordered by height and then by ID.
+
+    A height is a node's rank without the ID. The same pair of height and ID may be in the queue twice.
+    """
 
     def __init__(self) -> None:
         self._steps: dict[Height, _Step] = {}
@@ -28,7 +31,7 @@ class Ladder:
         return self._entries
 
     def add(self, height: Height, node_id: str) -> None:
-        """Adds a node."""
+        """Adds a node's ID at the given height."""
         step = self._steps.get(height)
         if step is None:
             step = self._steps[height] = _Step()
@@ -37,14 +40,14 @@ class Ladder:
         self._entries += 1
 
     def first(self) -> tuple[Height, str] | None:
-        """The lowest pair; None when the ladder is empty."""
+        """Returns the lowest height and its lowest node ID, or None if the ladder is empty."""
         if not self._heights:
             return None
         height = self._heights[0]
         return height, self._steps[height].first
 
     def remove_first(self) -> None:
-        """Removes what ``first`` returns."""
+        """Removes the entry that ``first`` returns."""
         height = self._heights[0]
         if self._steps[height].remove_first():
             heapq.heappop(self._heights)
@@ -53,7 +56,7 @@ class Ladder:
 
 
 class _Step:
-    """Sorted ids; those before ``_begin`` were removed."""
+    """The sorted node IDs at one height of a ``Ladder``. The IDs before the index ``_begin`` count as removed."""
 
     __slots__ = ("_begin", "_ids")
 
@@ -72,7 +75,7 @@ class _Step:
             insort(self._ids, node_id, self._begin)
 
     def remove_first(self) -> bool:
-        """Returns whether nothing is left."""
+        """Removes the lowest ID, and returns whether the step is empty now."""
         self._begin += 1
         if self._begin > _MAX_TAKEN and 2 * self._begin > len(self._ids):
             del self._ids[: self._begin]

@@ -1,4 +1,4 @@
-"""The load of every node, kept up to date change by change."""
+"""Tracks the tasks and reserved resources of every node for the scheduler, change by change."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,7 +13,8 @@ from pyswarm.manager.tasks.scheduler.failures import Failures
 from pyswarm.manager.tasks.scheduler.generic import GenericStock
 from pyswarm.manager.tasks.scheduler.requirements import host_ports
 
-#: At least so many touched nodes are remembered. An order that is further behind looks at every node again.
+#: The least number of node changes that are remembered. A ``NodeOrder`` that is further behind checks every node
+#: again.
 MAX_TOUCHED = 20_000
 
 
@@ -22,7 +23,7 @@ Rank = tuple[int, int, str]
 
 
 class NodeLoad:
-    """A node, what is free on it, and how many tasks are to run there."""
+    """A node together with its load: its number of tasks, and the resources and host ports that they reserve."""
 
     __slots__ = (
         "by_service",
@@ -37,8 +38,8 @@ class NodeLoad:
     )
 
     def __init__(self, node: Node) -> None:
-        #: The node's id, copied: ranking reads thousands of them, and few of the nodes are in the processor's
-        #: cache.
+        #: A copy of the node's ID. Ranking reads thousands of IDs, and few of the ``Node`` objects are in the
+        #: processor's cache.
         self.id = node.id
         self.node = node
         self.tasks = 0
@@ -52,9 +53,11 @@ class NodeLoad:
         self.volumes: dict[str, tuple[TaskVolume, ...]] = {}
 
     def rank(self, service_id: str) -> Rank:
-        """The node's rank for a task of a service; the lowest is taken. No two nodes have the same rank.
+        """Returns the node's sort key for placing a task of the service. The node with the lowest key is chosen.
 
-        Adding tasks to a node must never lower its rank, as the index notices late that a rank changed.
+        The key is the number of the service's tasks, the number of all tasks, and the node's ID, so no two nodes
+        have the same key. Adding tasks to a node must never lower its key, because the index notices such a change
+        late.
         """
         return (self.by_service.get(service_id, 0) if service_id else 0, self.tasks, self.id)
 
@@ -68,8 +71,11 @@ class NodeLoad:
         )
 
     def free_for_volumes(self, wanted: Iterable[TaskVolume] = ()) -> int | None:
-        """The bytes that are left once the volumes of its tasks and the ``wanted`` ones exist; None if the node
-        has not reported its space."""
+        """Returns how many bytes stay free once the volumes of the node's tasks and the ``wanted`` volumes are
+        created.
+
+        Returns None if the node has not reported its space.
+        """
         space = self.node.description.volume_space
         if space is None:
             return None
@@ -78,20 +84,24 @@ class NodeLoad:
         return space.free_bytes - sum(new.values())
 
     def free_generic(self, kind: str) -> int:
-        """How many of a kind of generic resource no task has."""
+        """Returns how many of the node's generic resources of this kind are not given to any task."""
         return self.generic.free(kind, self.node.description.resources.generic_resources)
 
     def claim(self, wanted: Iterable[tuple[str, int]]) -> tuple[GenericResource, ...]:
-        """The generic resources of the node that a task which asks for ``wanted`` would be given."""
+        """Returns the node's generic resources that a task asking for ``wanted`` would get, without reserving
+        them.
+        """
         return self.generic.claim(wanted, self.node.description.resources.generic_resources)
 
     def still_has(self, claimed: Iterable[GenericResource]) -> bool:
-        """Whether the node still has the named resources that a task was given."""
+        """Returns whether the node still offers all the named generic resources that a task was given."""
         there = {r.named_resource_spec for r in self.node.description.resources.generic_resources}
         return all(r.named_resource_spec is None or r.named_resource_spec in there for r in claimed)
 
     def add(self, task: Task, sign: int = 1) -> None:
-        """Counts a task; with ``sign=-1`` it is taken out again."""
+        """Adds a task's reservations to the node's load, or with ``sign=-1`` subtracts them. An ended task is
+        ignored.
+        """
         if task.status.state.ended:
             return
         reserved = task.spec.resources.reservations
@@ -112,17 +122,19 @@ class NodeLoad:
 
 
 class ClusterLoad:
-    """The load of all nodes. Tasks of a node that is not known yet are remembered until it is.
+    """The scheduler's record of all nodes, and of the tasks that are placed on each node.
 
-    ``touched`` names the nodes that changed otherwise than by getting more tasks. What was found out about a node
-    holds until it is touched, except that its load may have grown.
+    The tasks of a node that is not known yet are remembered until the node appears. ``touched`` lists the nodes
+    that have changed in any other way than by getting more tasks. A result about a node stays valid until the node
+    is touched, except that its load may have grown.
     """
 
     def __init__(self, nodes: Iterable[Node] = (), tasks: Iterable[Task] = ()) -> None:
         self._loads: dict[str, NodeLoad] = {}
         self._tasks: dict[str, dict[str, Task]] = {}
         self._of_service: dict[str, dict[str, int]] = {}
-        #: The successor of each running task that has one, and that task's node, by its id.
+        #: By the ID of each running task that an update is about to replace: its successor, and the ID of the
+        #: running task's node.
         self._successors: dict[str, tuple[Task, str]] = {}
         self.failures = Failures()
         self.touched = ChangedNodes()
@@ -133,20 +145,20 @@ class ClusterLoad:
 
     @property
     def loads(self) -> Mapping[str, NodeLoad]:
-        """By node id."""
+        """The load of each node, by node ID."""
         return self._loads
 
     def find(self, node_id: str) -> Node | None:
-        """The node with this id."""
+        """Returns the node with this ID, or None if it is not known."""
         load = self._loads.get(node_id)
         return load.node if load is not None else None
 
     def of_service(self, service_id: str) -> Mapping[str, int]:
-        """The nodes that have wanted tasks of a service, and how many."""
+        """Returns the number of the service's wanted tasks by node ID, for the nodes that have any."""
         return self._of_service.get(service_id, _NONE)
 
     def observe_node(self, node_id: str, node: Node | None) -> None:
-        """Takes in that a node was added, changed or removed."""
+        """Updates the record after a node was added, changed, or removed (``node`` is None)."""
         load = self._loads.get(node_id)
         if node is not None and load is not None:
             load.node = node
@@ -162,8 +174,10 @@ class ClusterLoad:
         self.touched.note(node_id)
 
     def observe_task(self, old: Task | None, new: Task | None) -> None:
-        """Takes in that a task was made, changed or removed. One that is made for a node counts once it is
-        placed."""
+        """Updates the loads after a task was created (``old`` is None), changed, or deleted (``new`` is None).
+
+        A task that is created for a certain node counts only once the scheduler has placed it.
+        """
         if new is None:
             if old is not None and old.node_id:
                 self.unplace(old.id, old.node_id)
@@ -184,20 +198,26 @@ class ClusterLoad:
             self.failures.note(new, new.updated_at.timestamp())
 
     def observe_successor(self, task: Task, predecessor: Task) -> None:
-        """Takes in that a task is held to take over from the one that it replaces."""
+        """Records that ``task`` is held until it takes over from the running ``predecessor``.
+
+        The predecessor then keeps its resources, but no longer counts in its node's rank, unless the service has a
+        maximum per node.
+        """
         if self.predecessor_of(task) is None:
             with self._recounted(predecessor.id, predecessor.node_id):
                 self._successors[predecessor.id] = task, predecessor.node_id
 
     def forget_successor(self, task: Task) -> None:
-        """Takes in that a task is no longer held for that."""
+        """Undoes ``observe_successor``, once the task no longer waits to take over from the task that it
+        replaces.
+        """
         successor, node_id = self._successors.get(task.replaces, (None, ""))
         if successor is not None and successor.id == task.id:
             with self._recounted(task.replaces, node_id):
                 del self._successors[task.replaces]
 
     def predecessor_of(self, task: Task) -> Task | None:
-        """The task from which this one is to take over, as it is counted."""
+        """Returns the running task from which ``task`` is to take over, or None if no such task is recorded."""
         successor, node_id = self._successors.get(task.replaces, (None, ""))
         if successor is None or successor.id != task.id:
             return None
@@ -205,7 +225,9 @@ class ClusterLoad:
 
     @contextmanager
     def _recounted(self, task_id: str, node_id: str) -> Iterator[None]:
-        """Wraps a change of how a task counts."""
+        """Takes a task out of its node's load during the ``with`` block, and counts it again by the new rules
+        afterwards.
+        """
         counted = self._tasks.get(node_id, {}).get(task_id)
         with self.without(counted) if counted is not None else nullcontext():
             yield
@@ -213,7 +235,7 @@ class ClusterLoad:
 
     @contextmanager
     def without(self, task: Task) -> Iterator[None]:
-        """Leaves a counted task out of the load of its node for a moment."""
+        """Leaves a placed task out of its node's load for the duration of the ``with`` block."""
         self._add(task.node_id, task, -1)
         try:
             yield
@@ -221,14 +243,16 @@ class ClusterLoad:
             self._add(task.node_id, task)
 
     def place(self, task: Task, node_id: str, claimed: tuple[GenericResource, ...] = ()) -> None:
-        """Counts a task that is about to be assigned to a node, with the generic resources it is given."""
+        """Adds a task that is about to be assigned to a node to that node's load, with its ``claimed`` generic
+        resources.
+        """
         if claimed:
             task = replace(task, generic_resources=claimed)
         self._tasks.setdefault(node_id, {})[task.id] = task
         self._add(node_id, task)
 
     def unplace(self, task_id: str, node_id: str) -> None:
-        """Stops counting a task whose assignment was not stored, or which is gone."""
+        """Removes a task from a node's load, because its assignment was not stored or the task was deleted."""
         tasks = self._tasks.get(node_id)
         counted = tasks.pop(task_id, None) if tasks is not None else None
         if counted is None:
@@ -239,7 +263,7 @@ class ClusterLoad:
         self.touched.note(node_id)
 
     def tasks_on(self, node_id: str) -> Iterable[Task]:
-        """The tasks that were placed on a node, those that ended included."""
+        """Returns the tasks that were placed on a node, including those that have ended."""
         return self._tasks.get(node_id, {}).values()
 
     def _add(self, node_id: str, task: Task, sign: int = 1) -> None:
@@ -248,8 +272,8 @@ class ClusterLoad:
             return
         successor, _ = self._successors.get(task.id, (None, ""))
         if successor is not None and not successor.spec.placement.max_replicas:
-            # Like a task that stops, it has its resources but no weight in the spread. It does count for a maximum
-            # per node, because it stays if its successor fails.
+            # Like a task that is stopping, a task with a successor keeps its resources but does not count in the
+            # spread. It does count for a maximum per node, because it stays if its successor fails.
             task = replace(task, desired_state=TaskState.SHUTDOWN)
         load.add(task, sign)
         if task.service_id and task.is_wanted and not task.status.state.ended:
@@ -260,7 +284,9 @@ class ClusterLoad:
 
 
 class ChangedNodes:
-    """Node ids in the order in which they were touched; each reader remembers how far it has read."""
+    """A bounded log of the IDs of changed nodes, in order. Each reader remembers the position up to which it has
+    read.
+    """
 
     def __init__(self) -> None:
         self._ids: list[str] = []
@@ -268,18 +294,18 @@ class ChangedNodes:
 
     @property
     def end(self) -> int:
-        """The position behind the newest."""
+        """The position in the log after its newest entry."""
         return self._first + len(self._ids)
 
     def note(self, node_id: str) -> None:
-        """Appends a node."""
+        """Appends the ID of a changed node, and drops the oldest entries if the log is too long."""
         self._ids.append(node_id)
         if len(self._ids) > 2 * MAX_TOUCHED:
             del self._ids[:MAX_TOUCHED]
             self._first += MAX_TOUCHED
 
     def since(self, position: int) -> list[str] | None:
-        """The ids from a position on; None when some of them are forgotten."""
+        """Returns the node IDs logged from ``position`` on, or None if some of them have been dropped."""
         return self._ids[position - self._first :] if position >= self._first else None
 
 
@@ -287,6 +313,7 @@ _NONE: Mapping[str, int] = {}
 
 
 def _weight(task: Task) -> tuple[bool, bool]:
+    """Returns the fields of a task that decide how it counts in its node's load."""
     return task.status.state.ended, task.is_wanted
 
 

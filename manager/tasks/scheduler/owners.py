@@ -23,16 +23,23 @@ class _Tasks(Protocol):
 
 
 class Owners:
-    """Lasts for one round of planning."""
+    """Finds, for each task of a sidecar, the task whose network namespace it must join.
+
+    An instance lasts for one round of planning.
+    """
 
     def __init__(self, services: _Services, tasks: _Tasks) -> None:
         self._services = services
         self._tasks = tasks
-        #: The nodes that this round has given, by task id.
+        #: The IDs of the nodes that this round of planning has assigned, by task ID.
         self.placed: dict[str, str] = {}
 
     def task_for(self, sidecar: Task) -> Task | str:
-        """The task to join, or why there is none. That is empty if one is about to be placed."""
+        """Returns the task whose network namespace the sidecar's task must join, or a text that says why there is
+        none.
+
+        The text is empty if such a task is about to be placed.
+        """
         name = sidecar.spec.pyswarm.network_service
         owner, service = self._services.by_name(name), self._services.get(sidecar.service_id)
         if owner is None or service is None or not same_stack(service.spec.labels, owner):
@@ -58,6 +65,7 @@ class Owners:
         return [self._as_planned(task) for task in tasks]
 
     def _as_planned(self, task: Task) -> Task:
+        """Returns the task as assigned to its node if this round has placed it, and otherwise unchanged."""
         if task.is_placed or task.id not in self.placed:
             return task
         return replace(task, node_id=self.placed[task.id], status=replace(task.status, state=TaskState.ASSIGNED))

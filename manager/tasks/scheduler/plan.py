@@ -1,15 +1,20 @@
 """Assigns a node to each pending task.
 
-Tasks of one spec are placed one after the other, each on the node that ranks first for it. The ranking looks at
-the spread over labels, if the service asks for one, then at the fewest tasks of the service, then at the fewest
-tasks. Nodes on which the service keeps failing come last. A task of a global service has its node already, and is
-only confirmed there. So is one that a rebalance has made.
-
-The first task of a group that shares volumes gets a node that can run them all, and the others follow it.
-A sidecar follows the task whose network it uses. If it cannot run there, but the group can elsewhere, that task
-has to leave. A proxy's group can form of tasks that run already, and those on other nodes have to follow.
-
-A task that is to take over from a running one, and fits on no node beside it, is given the room of that one.
+1. A task gets only a node that passes all its filters (``filters.py``). A task whose volumes have data gets only
+   the node with that data.
+2. Tasks of one spec are placed one after the other, each on the node that ranks first. The ranking considers the
+   spread over labels, if the service asks for it, then the fewest tasks of the service, then the fewest tasks.
+   Nodes on which the service keeps failing come last.
+3. A task of a global service, or a task that a rebalance has created, has its node already, and is only confirmed
+   there.
+4. A group is a set of slots that must be on one node, for example because they share volumes. Groups are placed
+   before other tasks. A group's first task gets a node that can run the whole group, and the other tasks follow
+   it.
+5. A sidecar follows the task whose network namespace it uses. If the sidecar cannot run there, but the group can
+   run elsewhere, that task is stopped.
+6. A proxy can form a group of tasks that are already running. Those without data on other nodes are replaced, so
+   that they follow.
+7. A task that is to take over from a running task, and fits on no node beside it, gets that task's room.
 """
 
 import itertools
@@ -43,8 +48,10 @@ _HAS_PORTS = "clients expect its ports on this node"
 
 
 class SchedulerSnapshot:
-    """What the scheduler knows of the cluster. Planning counts each task that it places, so that the next decision
-    takes it into account."""
+    """The scheduler's view of the cluster: the nodes with their loads, the volumes, the groups and the policy.
+
+    Planning adds each task that it places to the snapshot, so that the next decision takes that task into account.
+    """
 
     def __init__(
         self,
@@ -67,16 +74,22 @@ class SchedulerSnapshot:
         self.groups = GroupNodes()
         #: The paths on which no task may start, each with its node.
         self.outdated: set[tuple[str, str]] = set()
-        #: None in plans that are not carried out. A sidecar then follows its group like any other task.
+        #: Finds the tasks that sidecars join. It is None in plans that are not carried out, where a sidecar
+        #: follows its group like any other task.
         self.owners: Owners | None = None
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """The node with the task's data, or else that of its group. Empty if none will do, None if any will."""
+        """Returns the IDs of the nodes to which the task's data, or else its group, restricts the task.
+
+        Returns an empty set if no node qualifies, and None if there is no such restriction.
+        """
         nodes = self.volumes.nodes_for(task)
         return self.groups.nodes_for(task) if nodes is None else nodes
 
     def data_reason(self, task: Task) -> str:
-        """Says which data or ports keep the task on a node; empty if none do."""
+        """Returns a text that says which volumes or ports tie the task to a node, or an empty string if none
+        do.
+        """
         find, group = self.cluster.find, self.groups.group_of(task)
         if own := self.volumes.reason(task, find):
             return own
@@ -88,12 +101,15 @@ class SchedulerSnapshot:
         return self.groups.reason(task, find) + self.volumes.remedy(group.volumes, find)
 
     def filters_for(self, group: Group) -> GroupFilters:
-        """What a node has to meet in order to run all of a group."""
+        """Returns the filters that a node must pass in order to run all tasks of a group."""
         return GroupFilters(group, self.cluster, self.policy, self.requirements_of)
 
     def requirements_of(self, task: Task, data_nodes: frozenset[str] | None = None) -> TaskRequirements:
-        """What a task asks for, which depends on whether its secrets and configs are templates, on its
-        networks, and on whether its volumes exist."""
+        """Returns the task's requirements for a node, including those that depend on the state of the cluster.
+
+        These follow from templated secrets and configs, encrypted networks, outdated host paths, and volumes that
+        have yet to be created. ``data_nodes`` restricts the task to these nodes.
+        """
         found = on_networks(requirements_of(task, data_nodes, self.templated), task, self.transports)
         if task.paths and self.outdated:
             mounted = {volume.name for volume in named_volumes(task)}
@@ -113,7 +129,9 @@ class SchedulerSnapshot:
         return True
 
     def place(self, task: Task, node_id: str, claimed: tuple[GenericResource, ...] = ()) -> None:
-        """Counts a task that is about to be assigned to a node, with the generic resources it is given."""
+        """Records in the snapshot that a task is about to be assigned to a node, with its volumes and generic
+        resources.
+        """
         if volumes := self.volumes.to_create(task):
             task = msgspec.structs.replace(task, volumes=volumes)
         self.cluster.place(task, node_id, claimed)
@@ -122,16 +140,19 @@ class SchedulerSnapshot:
             self.owners.placed[task.id] = node_id
 
     def unplace(self, task: Task, node_id: str) -> None:
-        """Takes back ``place``: the assignment was not stored."""
+        """Undoes ``place`` for an assignment that could not be stored."""
         self.cluster.unplace(task.id, node_id)
         self.volumes.unplace(task, node_id)
 
 
 class TaskPlacement(msgspec.Struct, frozen=True):
-    """A task and its node, or why it has none (``err``). ``why`` and ``detail`` say why it got that node,
-    ``claimed`` are the generic resources that it is given, ``node`` is the node as it was when it was chosen.
-    ``owner`` is the task whose network a sidecar joins. If the sidecar gets no node, ``owner`` is stopped.
-    ``followers`` are tasks of its group on other nodes, which are replaced."""
+    """The scheduler's decision about one task: its node, or in ``err`` the reason why it has none.
+
+    ``why`` and ``detail`` say why the task got that node. ``claimed`` are the generic resources that it is given,
+    and ``node`` is the node as it was when it was chosen. ``owner`` is the task whose network a sidecar joins. If
+    the sidecar gets no node, ``owner`` is stopped. ``followers`` are tasks of the same group on other nodes, which
+    are replaced.
+    """
 
     task: Task
     node_id: str = ""
@@ -145,7 +166,7 @@ class TaskPlacement(msgspec.Struct, frozen=True):
 
 
 def is_waiting(task: Task) -> bool:
-    """Whether a task waits for the scheduler: it is wanted and has its addresses."""
+    """Returns whether a task is ready to be scheduled: it is pending, is wanted, and has its network addresses."""
     return (
         task.status.state is TaskState.PENDING
         and task.is_wanted
@@ -156,17 +177,17 @@ def is_waiting(task: Task) -> bool:
 def plan_placements(
     waiting: Iterable[Task], snapshot: SchedulerSnapshot, now_s: float
 ) -> Iterator[TaskPlacement | None]:
-    """The placements that change something, each counted in the snapshot at once.
+    """Yields the scheduler's decision for each waiting task, and counts each placed task in the snapshot at once.
 
-    Yields None for a task that was looked at and does not change. So there is the work for one task between any
-    two results, and the caller can let others run however many tasks wait in vain.
+    Also yields None, for example for a task whose stored error stays the same. So only one task's work lies
+    between two results, and the caller can give way to the event loop however many tasks cannot be placed.
     """
     kinds: dict[tuple[object, ...], list[list[Task]]] = {}
     for task in waiting:
         if task.node_id and not task.spec.pyswarm.network_service:
             yield _confirm(task, snapshot)
             continue
-        # A task of no service is like no other.
+        # A task without a service is a batch by itself.
         owner = task.service_id or task.id
         # The swarm's log driver may have changed between two tasks of one spec.
         logs = task.log_driver.name if task.log_driver is not None else ""
@@ -186,19 +207,28 @@ def plan_placements(
 
 
 def _turn(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
-    """Groups go first, each in one piece, so that no other task takes the room that was counted for them. Those
-    that have a node cannot go elsewhere. Sidecars come after their owners."""
+    """Returns the sort key that decides in which order batches of tasks are placed.
+
+    Groups go first, each in one piece, so that no other task takes the room that was counted for them. Among
+    groups, those with volumes go first, because they cannot go to another node. Sidecars come after the services
+    whose network they use.
+    """
     group = snapshot.groups.group_of(task)
     place = (True, True, ()) if group is None else (False, not group.volumes, group.slots[:1])
     return (*place, bool(task.spec.pyswarm.network_service))
 
 
 def _is_alike(spec: TaskSpec, other: TaskSpec) -> bool:
-    # The store lets tasks of a service share the object, so mostly it is the same.
+    # Tasks of a service in the store share their spec, so usually this is the same object.
     return spec is other or spec == other
 
 
 def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+    """Places a task that was created for a certain node on that node, or returns the error if it does not fit
+    there.
+
+    Returns None if the task has that error already.
+    """
     load = snapshot.cluster.loads.get(task.node_id)
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
     filters = NodeFilters(requirements, snapshot.policy)
@@ -210,10 +240,11 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
 
 
 def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
+    """Yields a placement, or None if nothing changes, for each task in a batch of tasks with the same spec."""
     requirements = snapshot.requirements_of(tasks[0])
     chooser: Chooser | None = None
     unfit: frozenset[str] = frozenset()
-    #: Why no node is left, once none is. It holds for the other tasks, which ask for the same.
+    #: The error once no node is left. It also applies to the remaining tasks, which have the same requirements.
     err = ""
     for task in tasks:
         if task.spec.pyswarm.network_service and snapshot.owners is not None:
@@ -253,7 +284,10 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
 
 
 def _lead_group(task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float) -> TaskPlacement | None:
-    """Places the first task of a group."""
+    """Chooses a node that can run the task's whole group, and places the task there as the group's first.
+
+    If there is no such node, returns the error for the task, or None if the task has that error already.
+    """
 
     def best_first() -> Iterator[NodeLoad]:
         avoided = snapshot.cluster.failures.avoided(task, now_s)
@@ -269,7 +303,12 @@ def _lead_group(task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: fl
 
 
 def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
-    """Places a sidecar's task beside ``owner``, unless that says why there is none."""
+    """Places a sidecar's task on the node of ``owner``, the task whose network namespace it joins.
+
+    ``owner`` may instead be the text that says why there is no such task. If the sidecar does not fit on the node,
+    the result has an error, or asks to stop the owner so that both can go elsewhere. None means that nothing has
+    to be stored.
+    """
     if isinstance(owner, str):
         return _held(task, owner) if owner else None
     if (load := snapshot.cluster.loads.get(owner.node_id)) is None:
@@ -287,7 +326,11 @@ def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> T
 
 
 def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
-    """Whether the next task of the sidecar's owner would get another node, which can run their whole group."""
+    """Returns whether the sidecar task's group does not fit on the node ``load``, but fits on another node it may
+    use.
+
+    Replacing the task whose network the sidecar uses then moves the whole group there.
+    """
     group = snapshot.groups.group_of(task)
     if group is None or task.node_id:
         return False
@@ -300,7 +343,10 @@ def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot
 
 
 def _in_place(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
-    """Places a task on the node of the one that it takes over from, if it fits once that has ended."""
+    """Places a task on the node of the running task that it replaces, if it fits there once that task has ended.
+
+    Returns None if the task replaces no running task, or does not fit.
+    """
     predecessor = snapshot.cluster.predecessor_of(task)
     load = snapshot.cluster.loads.get(predecessor.node_id) if predecessor is not None else None
     if predecessor is None or load is None:
@@ -313,7 +359,9 @@ def _in_place(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
 
 
 def _held(task: Task, err: str) -> TaskPlacement | None:
-    """What to store for a task that gets no node: nothing if it has this error already."""
+    """Returns a placement that stores the error of a task without a node, or None if the task has that error
+    already.
+    """
     return TaskPlacement(task, err=err) if task.status.err != err else None
 
 
@@ -335,6 +383,10 @@ def _follow_data(
     snapshot: SchedulerSnapshot,
     why: str,
 ) -> TaskPlacement | None:
+    """Places a task on the best of the nodes that its data or its group allows, or returns the error if none fits.
+
+    Returns None if the task has that error already.
+    """
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
         return _placed(task, load, snapshot, requirements, why)
@@ -344,15 +396,19 @@ def _follow_data(
 def _best_of(
     node_ids: Iterable[str], task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> NodeLoad | None:
+    """Returns the best-ranked of the given nodes that passes the task's filters, or None if none passes."""
     filters = NodeFilters(requirements, snapshot.policy)
     loads = snapshot.cluster.loads
     ranks = [loads[node_id].rank(task.service_id) for node_id in node_ids if node_id in loads]
-    # Ranking a node is cheaper than filtering it, and the best one is mostly fit.
+    # Ranking a node is cheaper than filtering it, and the best node usually passes.
     return next((loads[rank[-1]] for rank in sorted(ranks) if filters.failed(loads[rank[-1]]) is None), None)
 
 
 def _data_reason(task: Task, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> str:
-    """Where the data is, and what rules that node out besides its state."""
+    """Returns the ``no suitable node`` message for a task that its data or its group ties to a node.
+
+    The message says where the data is, and which filters rule that node out apart from its state.
+    """
     loads = snapshot.cluster.loads
     reason = snapshot.data_reason(task)
     filters = NodeFilters(requirements, snapshot.policy)
@@ -366,6 +422,7 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Scheduler
 def _placed(
     task: Task, load: NodeLoad, snapshot: SchedulerSnapshot, requirements: TaskRequirements, why: str
 ) -> TaskPlacement:
+    """Counts the task on the node in the snapshot, and returns the placement to store."""
     own = load.by_service.get(task.service_id, 0)
     of_service = f"{count_tasks(own)} of the service and " if task.service_id else ""
     detail = f"it had {of_service}{count_tasks(load.tasks)} in all"
@@ -380,6 +437,7 @@ def _placed(
 
 
 def _fit_words(chooser: Chooser) -> str:
+    """Returns the text for a task's history that says how many nodes fit, and why the others did not."""
     nodes = len(chooser.cluster.loads)
     if chooser.fit >= nodes:
         return f"all of {count(nodes)} fit"
@@ -388,5 +446,5 @@ def _fit_words(chooser: Chooser) -> str:
 
 
 def count_tasks(number: int) -> str:
-    """``1 task``, ``2 tasks``."""
+    """Returns ``1 task`` or ``N tasks``."""
     return f"{number} task" if number == 1 else f"{number} tasks"

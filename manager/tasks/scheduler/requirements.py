@@ -1,7 +1,6 @@
 """Reduces a task to the requirements that the filters check. Pure.
 
-Tasks that ask for the same have equal ``TaskRequirements``, so what was found out about the nodes for one of
-them holds for all.
+Tasks with the same needs have equal ``TaskRequirements``, so the filters' results for one such task apply to all.
 """
 
 from collections.abc import Container, Mapping
@@ -28,9 +27,11 @@ _BUILT_IN_LOGS = ("", "none")
 
 
 class TaskRequirements(msgspec.Struct, frozen=True):
-    """What a task asks of its node. ``service_id`` is empty when it does not matter which tasks a node has
-    already. ``generic`` holds kinds and numbers as ``generic.py`` reads them, ``host_ports`` pairs of protocol and
-    port."""
+    """Everything that a task requires of its node, in a hashable form.
+
+    ``service_id`` is empty when it does not matter which tasks a node has already. ``generic`` holds kinds and
+    numbers as ``generic.py`` reads them, and ``host_ports`` holds pairs of protocol and port.
+    """
 
     service_id: str = ""
     max_replicas: int = 0
@@ -58,12 +59,12 @@ class TaskRequirements(msgspec.Struct, frozen=True):
     outdated_nodes: frozenset[str] = frozenset()
 
     def of_no_service(self) -> "TaskRequirements":
-        """The same for a service that has no task yet."""
+        """Returns a copy without the service's ID and its maximum per node, which several services can share."""
         return msgspec.structs.replace(self, service_id="", max_replicas=0)
 
 
 def host_ports(task: Task) -> tuple[tuple[str, int], ...]:
-    """The ports that a task publishes in mode ``host``, as (protocol, number)."""
+    """Returns the fixed ports that a task publishes in mode ``host``, as pairs of protocol and number."""
     if not task.ports:
         return ()
     return tuple(
@@ -74,7 +75,11 @@ def host_ports(task: Task) -> tuple[tuple[str, int], ...]:
 def requirements_of(
     task: Task, data_nodes: frozenset[str] | None = None, templated: Container[FileKey] = frozenset()
 ) -> TaskRequirements:
-    """What a task asks for; ``templated`` are the secrets and configs with templates."""
+    """Returns what a task requires of its node.
+
+    ``data_nodes`` restricts the task to these nodes. ``templated`` are the secrets and configs that are templates,
+    which need a newer agent.
+    """
     spec = task.spec
     reserved, placement = spec.resources.reservations, spec.placement
     return TaskRequirements(
@@ -101,15 +106,21 @@ def requirements_of(
 
 
 def platforms_of(spec: TaskSpec, build_architecture: str) -> tuple[Platform, ...]:
-    """The platforms on which the image runs: that of a Compose build, or else those that its registry has named.
-    Empty if any will do."""
+    """Returns the platforms on which a task's image runs, or an empty tuple if any platform will do.
+
+    That is the architecture of a Compose build, or else the platforms that the image's registry has named.
+    """
     return (Platform(architecture=build_architecture),) if build_architecture else spec.placement.platforms
 
 
 def on_networks(
     found: TaskRequirements, task: Task, transports: Mapping[str, NetworkTransport]
 ) -> TaskRequirements:
-    """Adds what the task's networks ask for; ``transports`` has those that are not plain VXLAN."""
+    """Returns the requirements ``found``, extended by what the task's networks need: a newer agent, and
+    encryption.
+
+    ``transports`` has the transport of each network that is not plain VXLAN, by network ID.
+    """
     used = {transports[n] for n in task.network_ids if n in transports} if transports else None
     if not used:
         return found
@@ -118,7 +129,11 @@ def on_networks(
 
 
 def generic_of(spec: TaskSpec) -> tuple[tuple[str, int], ...]:
-    """How many of each kind of generic resource tasks of ``spec`` reserve, and which ones by name."""
+    """Returns the generic resources that tasks of ``spec`` reserve, as sorted pairs of kind and number.
+
+    A resource that is reserved by name counts towards its kind, and also appears as ``kind=name`` with the number
+    1.
+    """
     found: dict[str, int] = {}
     for resource in spec.resources.reservations.generic_resources:
         discrete, named = resource.discrete_resource_spec, resource.named_resource_spec
@@ -144,6 +159,7 @@ def _volume_drivers(spec: TaskSpec) -> tuple[str, ...]:
 
 
 def _permissions(spec: TaskSpec) -> tuple[str, ...]:
+    """Returns the sorted names of the permissions that the spec needs from the swarm's policy."""
     container = spec.container_spec
     if (
         container.mounts

@@ -1,4 +1,4 @@
-"""The loop that assigns tasks to nodes."""
+"""The loop that assigns tasks to nodes. ``plan.py`` has the rules of placement."""
 
 from collections.abc import Iterator, Sequence
 
@@ -29,17 +29,21 @@ from pyswarm.manager.tasks.scheduler.nodes import ClusterLoad
 from pyswarm.manager.tasks.scheduler.owners import Owners
 from pyswarm.manager.tasks.scheduler.plan import SchedulerSnapshot, TaskPlacement, is_waiting, plan_placements
 
-#: Tasks that are placed together are spread better than one by one, so the scheduler waits this long for more,
+#: How long the scheduler waits for further changes before it plans, because tasks that are placed together are
+#: spread better.
 DEBOUNCE_S = 0.05
-#: but at most this long in all.
+#: The longest total wait before planning, even if changes keep coming.
 MAX_DEBOUNCE_S = 1.0
-#: Why a task waits whose placement can never be stored: every volume that it claims is stored with it.
+#: The error of a task whose placement is too large to store, because every volume that it claims is stored with
+#: the placement.
 TOO_LARGE = "its volumes have too many labels and options to be recorded"
 
 
 class Scheduler(StoreLoop):
-    """Takes tasks from PENDING to ASSIGNED. A task that fits on no node gets an error that says why, and is tried
-    again when something changes."""
+    """The leader's loop that assigns pending tasks to nodes, which takes them from PENDING to ASSIGNED.
+
+    A task that fits on no node gets an error that says why, and is tried again when something changes.
+    """
 
     name = "scheduler"
 
@@ -50,8 +54,8 @@ class Scheduler(StoreLoop):
         self._waiting: dict[str, Task] = {}
         #: The names of the services whose tasks sidecars waited for in the last plan.
         self._awaited_owners: set[str] = set()
-        #: When the first change came that no plan has taken into account yet, None if there is none; and the last
-        #: one.
+        #: The times of the first and the last change that no plan has considered yet. The first is None if there
+        #: is no such change.
         self._first_s: float | None = None
         self._last_s = 0.0
 
@@ -136,7 +140,10 @@ class Scheduler(StoreLoop):
             self._snapshot.cluster.observe_successor(task, predecessor)
 
     def _plan_waiting(self) -> None:
-        """Plans again if tasks wait: where their data is, or whether they follow it, may have changed."""
+        """Requests another round of planning if any tasks are waiting for a node.
+
+        Call it after a change that may affect where a task's data is, or whether the task follows its data.
+        """
         if self._waiting:
             self._plan_soon()
 
@@ -170,7 +177,11 @@ class Scheduler(StoreLoop):
         await self._commit(batch)
 
     def _unheld(self) -> tuple[list[Task], list[TaskPlacement]]:
-        """The waiting tasks that no operation keeps stopped, and what to tell users about the others."""
+        """Returns the waiting tasks that may be placed now, and the new errors to store for the tasks that may
+        not.
+
+        A task may not be placed while its volume is blocked, for example by a move or a failover.
+        """
         stopped = stopped_volumes(self.store.view)
 
         def reason(task: Task) -> str:
@@ -183,7 +194,10 @@ class Scheduler(StoreLoop):
         return [task for task, why in reasons if not why], held
 
     async def _commit(self, batch: Sequence[TaskPlacement]) -> bool:
-        """Stores placements. Returns False when some no longer held: then the rest has to be planned again."""
+        """Stores a batch of placements, and returns whether all assignments to nodes were stored.
+
+        If some were outdated, they are taken back in the snapshot, and another round of planning is requested.
+        """
         unstored = await self.store.update_each(batch, _carry_out, reason="scheduler", instead=self._refused)
         void = [p for p in unstored if p.node_id]
         for placement in void:
@@ -192,7 +206,10 @@ class Scheduler(StoreLoop):
         return not void
 
     def _refused(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
-        """What to store instead of a placement that is too large: why the task waits, unless that is known."""
+        """Takes back a placement that is too large to store, and returns the error to store for its task instead.
+
+        Returns nothing if the task has that error already, or if the placement assigned no node.
+        """
         if not placement.node_id:
             return ()
         self._snapshot.unplace(placement.task, placement.node_id)
@@ -200,7 +217,10 @@ class Scheduler(StoreLoop):
 
 
 async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerSnapshot:
-    """Rebuilds what the scheduler knows, for explanations that name only what is ``visible``."""
+    """Builds a scheduler's snapshot from the store, for explanations and for plans outside the scheduler's loop.
+
+    Explanations name only the tasks in ``visible``. ``slices`` gives way to the event loop meanwhile.
+    """
     cluster = ClusterLoad(list(view.nodes.values()))
     for task in list(view.tasks.values()):
         cluster.observe_task(None, task)
@@ -220,7 +240,7 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
 
 
 def _removed(cluster: Cluster) -> tuple[object, ...]:
-    """The copies that may hold tasks back."""
+    """Returns the cluster's records of removed volumes and standbys, whose leftover copies may block tasks."""
     return cluster.removed_volumes, cluster.removed_standbys
 
 
@@ -229,16 +249,17 @@ def _groups_in(view: View) -> GroupNodes:
 
 
 def templated_in(view: View) -> Iterator[FileKey]:
-    """The secrets and configs with templates."""
+    """Yields the keys of all secrets and configs in the store that are templates."""
     return templated([*view.secrets.values(), *view.configs.values()])
 
 
 def policy_of(cluster: Cluster | None) -> Policy:
-    """The swarm's policy; the default one before there is a swarm."""
+    """Returns the swarm's policy, or the default policy if there is no swarm yet."""
     return cluster.spec.pyswarm.policy if cluster is not None else Policy()
 
 
 def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
+    """Writes a placement to the transaction. Returns False, and writes nothing, if the placement is outdated."""
     task = tx.view.tasks.get(placement.task.id)
     if task is None or task.version != placement.task.version:
         return False
@@ -282,6 +303,9 @@ def _carry_out(tx: Transaction, placement: TaskPlacement) -> bool:
 
 
 def _stop_for(tx: Transaction, task: Task, cause: Task, reason: str) -> None:
-    """The orchestrator fills its slot again."""
+    """Tells ``task`` to shut down because of the task ``cause``, and notes the reason in its history.
+
+    The orchestrator then fills the slot again.
+    """
     task = noted(task, TaskEvent(at=tx.now, event=STOPPED, why=reason, detail=cause.name))
     tx.update(replace(task, desired_state=TaskState.SHUTDOWN, stop_reason=reason))

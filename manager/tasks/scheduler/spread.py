@@ -1,9 +1,11 @@
-"""Spreads tasks over the values of labels, in the order of a service's preferences.
+"""Spreads tasks over the values of labels, in the order of a service's placement preferences.
 
-Each level of the tree is one preference, and its branches are the values of that label; a node without the label
-is in the branch of the empty value. Every task goes down the branches that have the fewest of the service's tasks,
-which evens them out at each level. A branch without a fit node drops out. Of branches with equally many tasks, the
-one with the best node is taken.
+- Each level of the tree is one preference, and its branches are the values of that label. A node without the label
+  is in the branch of the empty value.
+- Every task goes down the branches that have the fewest of the service's tasks, which evens them out at each
+  level.
+- A branch without a suitable node drops out.
+- Among branches with equally many tasks, the branch with the best node is taken.
 """
 
 import heapq
@@ -18,20 +20,25 @@ SpreadRank = tuple[int, Rank]
 
 
 def levels_of(placement: Placement) -> tuple[str, ...]:
-    """The labels over whose values tasks are to be spread."""
+    """Returns the node and engine labels over whose values the placement preferences spread tasks, in order."""
     named = (preference.spread.spread_descriptor for preference in placement.preferences if preference.spread)
     return tuple(name for name in named if name.lower().startswith((_NODE, _ENGINE)))
 
 
 def value_of(load: NodeLoad, level: str) -> str:
-    """A node's value of a label; empty if it does not have the label."""
+    """Returns the node's value of a label such as ``node.labels.zone``, or an empty string if it lacks the
+    label.
+    """
     if level.lower().startswith(_NODE):
         return load.node.spec.labels.get(level[len(_NODE) :], "")
     return load.node.description.engine.labels.get(level[len(_ENGINE) :], "")
 
 
 class SpreadTree:
-    """All nodes below the values of their labels, for one group of tasks that are placed one after the other."""
+    """A tree of all nodes by their label values, which picks nodes so that a service's tasks are spread evenly.
+
+    It serves one batch of tasks that are placed one after the other.
+    """
 
     def __init__(
         self,
@@ -44,7 +51,7 @@ class SpreadTree:
         self._still_fits = fits
         self._order = order
         self._root = _Branch()
-        #: The branch of the node taken last, and the way to it, from below.
+        #: The branch of the node that was taken last, and the path to that branch, from the bottom up.
         self._changed: list[_Branch] = []
         self._path: list[tuple[_Branch, str, _Branch]] = []
         for load in loads:
@@ -52,13 +59,15 @@ class SpreadTree:
         self._prepare(self._root)
 
     def take(self) -> NodeLoad | None:
-        """Returns the node for the next task, None when none is fit. The caller counts the task there before the
-        next call."""
+        """Returns the node for the next task, or None if no node is suitable.
+
+        The caller must count the task on that node before the next call.
+        """
         self._settle()
         return self._take(self._root)
 
     def _settle(self) -> None:
-        """Ranks the node again that got the last task, and the branches above it."""
+        """Updates the rank of the node that got the last task, and of the branches above that node."""
         for leaf in self._changed:
             load = leaf.leaves[0][1]
             heapq.heapreplace(leaf.leaves, (self._order(load), load))
@@ -90,11 +99,13 @@ class SpreadTree:
         return None
 
     def _offer(self, branch: "_Branch", value: str, child: "_Branch") -> None:
+        """Adds ``child`` to the candidates of ``branch``, if the child still has a suitable node."""
         best = self._best(child)
         if best is not None:
             heapq.heappush(branch.open, (child.tasks, best, value))
 
     def _best(self, branch: "_Branch") -> SpreadRank | None:
+        """Returns the rank of the node that the branch would give next, or None if it has no suitable node."""
         if branch.children:
             return branch.open[0][1] if branch.open else None
         while branch.leaves and not self._still_fits(branch.leaves[0][1]):
@@ -103,8 +114,11 @@ class SpreadTree:
 
 
 class _Branch:
-    """``tasks`` counts the service's tasks on all nodes of the branch, fit or not. ``open`` and ``leaves`` are
-    heaps of its children and of its own nodes, as far as they can take a task."""
+    """One branch of a ``SpreadTree``: the nodes that share the label values on the path to it.
+
+    ``tasks`` counts the service's tasks on all nodes of the branch, suitable or not. ``open`` is a heap of the
+    children that can take a task, and ``leaves`` is such a heap of the branch's own nodes.
+    """
 
     def __init__(self) -> None:
         self.tasks = 0
@@ -114,7 +128,9 @@ class _Branch:
         self.leaves: list[tuple[SpreadRank, NodeLoad]] = []
 
     def add(self, load: NodeLoad, values: Sequence[str], tasks: int) -> None:
-        """Adds a node below the branches of its values."""
+        """Adds a node to the subtree at the path ``values``, and counts its ``tasks`` in each branch on that
+        path.
+        """
         self.tasks += tasks
         if not values:
             self.loads.append(load)

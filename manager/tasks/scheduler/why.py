@@ -53,12 +53,12 @@ _SOON = "it is about to be placed"
 
 
 def waits(task: Task) -> bool:
-    """Whether a task that is wanted is held or not placed yet."""
+    """Returns whether a wanted task that has not ended is held for other services, or has no node yet."""
     return task.is_wanted and not task.status.state.ended and (bool(task.waiting_for) or not task.is_placed)
 
 
 def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
-    """Why a task waits: what it is held for, what it still lacks, or why nodes were ruled out."""
+    """Returns a diagnosis of why a task waits: what it is held for, what it lacks, or why nodes were ruled out."""
     if task.waiting_for:
         return _simply(task, task.waiting_for)
     if task.status.state is TaskState.NEW or not is_waiting(task) or task.status.err.startswith(HELD):
@@ -86,7 +86,7 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
 
 
 def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
-    """Why a group whose volumes do not exist yet has no node."""
+    """Returns a diagnosis of why no node can take the task's group, whose volumes do not exist yet."""
     if text := why_incomplete(group):
         return _simply(task, text)
     filters = snapshot.filters_for(group)
@@ -114,7 +114,9 @@ def _reserved(condition: ResourceFilter) -> str:
 def _ruled_out(
     filters: NodeFilters | GroupFilters, loads: Iterable[NodeLoad]
 ) -> dict[Filter, list[NodeLoad]] | None:
-    """The nodes that each filter rules out, the most first; None if a node passes."""
+    """Returns the nodes that each filter rules out, the filter with the most nodes first; None if any node
+    passes.
+    """
     found: dict[Filter, list[NodeLoad]] = {condition: [] for condition in filters.in_order}
     for load in loads:
         if (failed := filters.failed(load)) is None:
@@ -128,6 +130,9 @@ def _simply(task: Task, text: str) -> TaskDiagnosis:
 
 
 def _rejection(condition: Filter, nodes: Sequence[NodeLoad], snapshot: SchedulerSnapshot) -> Rejection:
+    """Returns the report on the nodes that one filter ruled out: their number, some names, and a hint what would
+    help.
+    """
     requirements = condition.requirements
     ordered = sorted(nodes, key=lambda load: (-_most_free(load, requirements), _name(load.node)))
     if not isinstance(condition, ResourceFilter):
@@ -154,7 +159,7 @@ def _name(node: Node) -> str:
 
 
 def _ref(node: Node, snapshot: SchedulerSnapshot) -> str:
-    """Returns what a suggested command calls the node."""
+    """Returns the name or ID by which a suggested command refers to the node."""
     return node_ref(node, (load.node for load in snapshot.cluster.loads.values()))
 
 
@@ -179,7 +184,9 @@ def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) ->
 
 
 def _most_free(load: NodeLoad, requirements: TaskRequirements) -> float:
-    """The share of what is asked for that is free on a node, for the scarcest resource; at most 1."""
+    """Returns the share of the task's reservation that is free on the node, for the scarcest resource; at most
+    1.
+    """
     free = load.free
     shares = [1.0]
     if requirements.nano_cpus:
@@ -191,6 +198,7 @@ def _most_free(load: NodeLoad, requirements: TaskRequirements) -> float:
 
 
 def _free(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
+    """Returns a text such as ``1 of 4 CPUs free`` for each resource of which the node has too little."""
     free, total = load.free, load.node.description.resources
     found: list[str] = []
     if requirements.nano_cpus > free.nano_cpus:
@@ -283,7 +291,7 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sche
 
 
 def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> Task | None:
-    """The task that publishes one of the wanted ports on the node."""
+    """Returns a task on the node that publishes one of the required host ports, or None if no task does."""
     tasks = (task for task in snapshot.cluster.tasks_on(load.node.id) if not task.status.state.ended)
     return next((task for task in tasks if set(host_ports(task)) & set(requirements.host_ports)), None)
 
@@ -291,6 +299,9 @@ def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerS
 def _held_by(
     load: NodeLoad, task: Task | None, requirements: TaskRequirements, snapshot: SchedulerSnapshot
 ) -> str:
+    """Returns a text that says who uses a required host port on the node: ``task``, or the host itself if that is
+    None.
+    """
     if task is not None:
         protocol, port = next(key for key in host_ports(task) if key in requirements.host_ports)
         name = task.name if snapshot.visible is None or task.id in snapshot.visible else "another stack"
