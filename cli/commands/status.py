@@ -61,7 +61,7 @@ def _fetch(client: Client) -> Any:
         init_there = command_line("pyswarm", option("-H", url), "swarm", "init")
         for problem in found["Problems"]:
             problem["Commands"] = [
-                each.replace("pyswarm swarm init", init_there, 1) for each in problem["Commands"]
+                line.replace("pyswarm swarm init", init_there, 1) for line in problem["Commands"]
             ]
     return found
 
@@ -116,11 +116,12 @@ def status_lines(found: Any) -> list[str]:
     notice, and what the loss of a host would cost.
     """
     problems, summary = found["Problems"], found["Summary"]
-    errors = sum(each["Severity"] == "error" for each in problems)
+    errors = sum(problem["Severity"] == "error" for problem in problems)
     counts = ((errors, "error"), (len(problems) - errors, "warning"))
-    verdict = ", ".join(f"{number} {word}{'s' * (number > 1)}" for number, word in counts if number)
+    totals = ", ".join(f"{number} {word}{'s' if number > 1 else ''}" for number, word in counts if number)
+    verdict = "The swarm is healthy" if found["Healthy"] else "The swarm is unhealthy"
     lines = [
-        f"The swarm is {'healthy' if found['Healthy'] else 'unhealthy'}{': ' * bool(verdict)}{verdict}.",
+        f"{verdict}: {totals}." if totals else f"{verdict}.",
         "Nodes {Ready}/{Total}   ".format_map(summary["Nodes"])
         + "Managers {Reachable}/{Total}   ".format_map(summary["Managers"])
         + "Services {Healthy}/{Total}   ".format_map(summary["Services"])
@@ -147,11 +148,13 @@ def _notice_lines(unprotected: Sequence[Any]) -> list[str]:
     """Returns the lines of the notice about data that has no copy on another host. Entries with the same remedy
     are listed together.
     """
-    lines = ["", *_wrapped("NOTICE", "This data has no copy on another host")] if unprotected else []
+    if not unprotected:
+        return []
+    lines = ["", *_wrapped("NOTICE", "This data has no copy on another host")]
     for remedy, group in groupby(unprotected[:_MAX_NOTICES], key=itemgetter("Remedy")):
-        for each in group:
-            users = f", used by {abridged(each['Services'])}" if each["Services"] else ""
-            lines += _wrapped(f"  {each['Kind'].capitalize()}:", f"{each['Name']} on {each['Hostname']}{users}")
+        for entry in group:
+            users = f", used by {abridged(entry['Services'])}" if entry["Services"] else ""
+            lines += _wrapped(f"  {entry['Kind'].capitalize()}:", f"{entry['Name']} on {entry['Hostname']}{users}")
         # The remedy is not wrapped, as it may end with a command.
         lines.append("  Remedy:".ljust(len(_INDENT)) + escaped(remedy))
     if (more := len(unprotected) - _MAX_NOTICES) > 0:
@@ -163,8 +166,8 @@ def _open_port_lines(ports: Sequence[Any]) -> list[str]:
     if not ports:
         return []
     lines = ["", *_wrapped("NOTICE", "These ports are open to everybody, whatever the hosts' firewalls say")]
-    for each in ports:
-        lines += _wrapped("  Port:", f"{each['Port']} ({each['Database']}) of {each['Service']}")
+    for port in ports:
+        lines += _wrapped("  Port:", f"{port['Port']} ({port['Database']}) of {port['Service']}")
     return lines + _wrapped("  Remedy:", ports[0]["Remedy"])
 
 
@@ -182,7 +185,7 @@ def _problem_lines(problem: Any, now: datetime) -> list[str]:
         for number, text in enumerate(texts):
             lines += _wrapped("" if number else f"  {label}:", text)
     # Commands are not wrapped, so that they can be copied.
-    return lines + [f"  $ {each}" for each in problem["Commands"]]
+    return lines + [f"  $ {line}" for line in problem["Commands"]]
 
 
 def _wrapped(label: str, text: str) -> list[str]:

@@ -41,7 +41,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "unsent-data-counts",
         "unsent data does not count in the loss of a host",
-        "LossPlanner._moves",
+        "LossPlanner._must_move",
         "if all(map(is_unsent, group.volumes)):",
         "if False:",
         f"{_UNSENT}::test_unsent_data_is_no_part_of_the_project_or_of_the_loss_of_a_host",

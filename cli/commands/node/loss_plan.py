@@ -17,7 +17,7 @@ def fetch_plan(client: Client, ref: str, **query: str) -> Any:
 
 def is_complete(plan: Any) -> bool:
     """Returns whether the quorum and all tasks, volumes and domains would continue by the plan."""
-    has_problem = any(each["Problem"] for each in (*plan["Services"], *plan["Groups"]))
+    has_problem = any(part["Problem"] for part in (*plan["Services"], *plan["Groups"]))
     return not (has_problem or plan["Quorum"] or plan["Domains"])
 
 

@@ -19,7 +19,7 @@ from pyswarm.common.volumes.names import on_host
 from pyswarm.manager.consensus.state.entry import Stored, kind_of
 
 #: The objects whose changes make events.
-Told = Service | Node | Network | Secret | Config | Operation | Backup
+EventSubject = Service | Node | Network | Secret | Config | Operation | Backup
 Action = Literal["create", "update", "remove"]
 
 
@@ -32,7 +32,7 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
     obj = new if new is not None else old
     if isinstance(new, Volume):
         return _standby_changed(old if isinstance(old, Volume) else None, new)
-    if not isinstance(obj, Told):
+    if not isinstance(obj, EventSubject):
         return None
     if isinstance(obj, Backup):
         return _backup_changed(old, obj) if new is not None else None
@@ -43,15 +43,15 @@ def described(old: Stored | None, new: Stored | None, now_ns: int) -> ClusterEve
     attributes = {"name": _name(obj)}
     action: Action = "update"
     if old is None:
-        action, time_ns = "create", _ns(obj.created_at)
+        action, time_ns = "create", _to_nanoseconds(obj.created_at)
     elif new is None:
         action, time_ns = "remove", now_ns
     else:
-        changes = _changes(old, obj)
+        changes = _update_attributes(old, obj)
         if changes is None:
             return None
         attributes |= changes
-        time_ns = _ns(obj.updated_at)
+        time_ns = _to_nanoseconds(obj.updated_at)
     return _event(obj, action, attributes, time_ns)
 
 
@@ -61,7 +61,7 @@ def _version_changed(old: Stored | None, file: Secret | Config) -> ClusterEvent 
     """
     if not file.number or (isinstance(old, Secret | Config) and old.spec == file.spec):
         return None
-    event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _ns(file.updated_at))
+    event = _event(file, "update", {"name": split_name(file.spec.name)[0]}, _to_nanoseconds(file.updated_at))
     return replace(event, id=file_of(file.id))
 
 
@@ -78,7 +78,7 @@ def _backup_changed(old: Stored | None, backup: Backup) -> ClusterEvent | None:
         return None
     attributes = {"name": on_host(backup.spec.hostname, backup.spec.name)}
     shown = replace(backup, id=backup.original_id)
-    return _event(shown, "create" if old is None else "remove", attributes, _ns(backup.updated_at))
+    return _event(shown, "create" if old is None else "remove", attributes, _to_nanoseconds(backup.updated_at))
 
 
 def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None:
@@ -89,14 +89,14 @@ def _operation_changed(old: Stored | None, op: Operation) -> ClusterEvent | None
         return None
     found = {"name": op.spec.name, "kind": op.spec.kind, "state": op.state.value, "error": op.error}
     attributes = {key: value for key, value in found.items() if value}
-    return _event(op, "create" if old is None else "update", attributes, _ns(op.updated_at))
+    return _event(op, "create" if old is None else "update", attributes, _to_nanoseconds(op.updated_at))
 
 
 def _standby_changed(old: Volume | None, new: Volume) -> ClusterEvent | None:
     """Returns a ``standby`` event if the state of the volume's standby has changed, and None otherwise."""
     if (attributes := _standby_change(old, new)) is None:
         return None
-    time_ns, labels = _ns(new.updated_at), new.spec.labels
+    time_ns, labels = _to_nanoseconds(new.updated_at), new.spec.labels
     return ClusterEvent(
         type="standby", action="update", id=new.uid, time_ns=time_ns, attributes=attributes, labels=labels
     )
@@ -110,11 +110,16 @@ def task_changed(old: Task | None, new: Task | None, service: Service | None, no
     task = new or old
     if task is None or (attributes := _task_change(old, new)) is None:
         return None
+    action: Action = "update"
+    if old is None:
+        action = "create"
+    elif new is None:
+        action = "remove"
     return ClusterEvent(
         type="task",
-        action="create" if old is None else "remove" if new is None else "update",
+        action=action,
         id=task.id,
-        time_ns=now_ns if new is None else _ns(new.updated_at),
+        time_ns=now_ns if new is None else _to_nanoseconds(new.updated_at),
         attributes=attributes,
         labels=task.service_labels if service is None else service.spec.labels,
     )
@@ -127,7 +132,7 @@ def leader_changed(node: Node, *, leads: bool, now_ns: int) -> ClusterEvent:
     return _event(node, "update", attributes, now_ns)
 
 
-def _event(obj: Told, action: Action, attributes: dict[str, str], time_ns: int) -> ClusterEvent:
+def _event(obj: EventSubject, action: Action, attributes: dict[str, str], time_ns: int) -> ClusterEvent:
     return ClusterEvent(
         type=kind_of(obj),
         action=action,
@@ -138,17 +143,17 @@ def _event(obj: Told, action: Action, attributes: dict[str, str], time_ns: int) 
     )
 
 
-def _name(obj: Told) -> str:
+def _name(obj: EventSubject) -> str:
     if isinstance(obj, Node):
         return obj.spec.name or obj.description.hostname
     return obj.spec.name
 
 
-def _ns(moment: datetime) -> int:
+def _to_nanoseconds(moment: datetime) -> int:
     return round(moment.timestamp() * 1_000_000) * 1000
 
 
-def _changes(old: Stored, new: Told) -> dict[str, str] | None:
+def _update_attributes(old: Stored, new: EventSubject) -> dict[str, str] | None:
     """Returns the attributes for the update event of an object, or None if the change makes no event."""
     changes: dict[str, str] = {}
     if isinstance(new, Service) and isinstance(old, Service):
@@ -159,7 +164,7 @@ def _changes(old: Stored, new: Told) -> dict[str, str] | None:
     return None if same_spec and not changes else changes
 
 
-def _pair(changes: dict[str, str], name: str, old: object, new: object) -> None:
+def _add_if_changed(changes: dict[str, str], name: str, old: object, new: object) -> None:
     """Adds the attributes ``NAME.old`` and ``NAME.new`` to ``changes`` if the two values differ."""
     if old != new:
         changes[f"{name}.old"], changes[f"{name}.new"] = str(old), str(new)
@@ -167,35 +172,30 @@ def _pair(changes: dict[str, str], name: str, old: object, new: object) -> None:
 
 def _service_changes(old: Service, new: Service) -> dict[str, str]:
     changes: dict[str, str] = {}
-    _pair(
-        changes,
-        "image",
-        old.spec.image,
-        new.spec.image,
-    )
+    _add_if_changed(changes, "image", old.spec.image, new.spec.image)
     if old.spec.mode.replicated is not None and new.spec.mode.replicated is not None:
-        _pair(changes, "replicas", old.spec.replicas, new.spec.replicas)
-    _pair(changes, "stopped", *(str(each.stopped is not None).lower() for each in (old, new)))
+        _add_if_changed(changes, "replicas", old.spec.replicas, new.spec.replicas)
+    _add_if_changed(changes, "stopped", str(old.stopped is not None).lower(), str(new.stopped is not None).lower())
     if new.update_status is not None:
         if old.update_status is None:
             changes["updatestate.new"] = new.update_status.state
         else:
-            _pair(changes, "updatestate", old.update_status.state, new.update_status.state)
+            _add_if_changed(changes, "updatestate", old.update_status.state, new.update_status.state)
     return changes
 
 
 def _node_changes(old: Node, new: Node) -> dict[str, str]:
     changes: dict[str, str] = {}
-    _pair(changes, "availability", old.spec.availability.value, new.spec.availability.value)
-    _pair(changes, "role", old.spec.role.value, new.spec.role.value)
-    _pair(changes, "state", old.status.state.value, new.status.state.value)
+    _add_if_changed(changes, "availability", old.spec.availability.value, new.spec.availability.value)
+    _add_if_changed(changes, "role", old.spec.role.value, new.spec.role.value)
+    _add_if_changed(changes, "state", old.status.state.value, new.status.state.value)
     if old.manager_status is not None and new.manager_status is not None:
-        _pair(changes, "reachability", _reachability(old), _reachability(new))
-    _pair(changes, "volumes.nearly-full", _nearly_full(old), _nearly_full(new))
+        _add_if_changed(changes, "reachability", _reachability(old), _reachability(new))
+    _add_if_changed(changes, "volumes.nearly-full", _nearly_full_count(old), _nearly_full_count(new))
     return changes
 
 
-def _nearly_full(node: Node) -> str:
+def _nearly_full_count(node: Node) -> str:
     """Returns the number of the node's nearly full volumes. Their names are left out, because a user who may see
     the node may not be allowed to see its volumes.
     """
@@ -237,8 +237,10 @@ def _standby_facts(volume: Volume) -> dict[str, str]:
         word = "outdated-volume"
     elif not volume.settings.has_asynchronous_standby:
         word = "off"
+    elif state.copied_at is None:
+        word = "pending"
     else:
-        word = "pending" if state.copied_at is None else "late" if state.is_late else "current"
+        word = "late" if state.is_late else "current"
     found = {"state": word, "standby.id": state.standby_node_id, "error": state.error, "unsent": state.unsent}
     return {key: value for key, value in found.items() if value}
 

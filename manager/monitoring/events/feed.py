@@ -26,7 +26,7 @@ from pyswarm.manager.access.users import require_caller, sees_event
 from pyswarm.manager.consensus.leading.leadership import RaftLeadership
 from pyswarm.manager.consensus.state import Store, View, Watch
 from pyswarm.manager.consensus.state.entry import Stored
-from pyswarm.manager.monitoring.events.changes import Told, described, leader_changed, task_changed
+from pyswarm.manager.monitoring.events.changes import EventSubject, described, leader_changed, task_changed
 from pyswarm.proto.errors import errors_to_caller
 from pyswarm.proto.v1 import events_pb2 as pb
 from pyswarm.proto.v1 import events_pb2_grpc
@@ -63,7 +63,7 @@ class EventFeed:
         #: events.
         self._task_ring: deque[ClusterEvent] = deque(maxlen=REMEMBERED)
         self._watchers: set[_Watcher] = set()
-        self._known: dict[str, Told] = {}
+        self._known: dict[str, EventSubject] = {}
         #: The ID of the last known leader. It is None until this manager's store has caught up.
         self._leader_id: str | None = None
         gauge = Gauge("pyswarm_event_watchers", "Clients that watch events", registry=collectors)
@@ -80,17 +80,17 @@ class EventFeed:
     # --- what happens ---
 
     async def _follow(self, watch: Watch) -> None:
-        self._compare(self._store.view)
+        self._publish_differences(self._store.view)
         async for batch in watch:
             for event in batch:
                 if isinstance(task := event.obj, Task):
                     old, new = cast(Task | None, event.old), cast(Task | None, event.new)
                     service = self._store.view.services.get(task.service_id)
-                    self._tell(task_changed(old, new, service, self._now_ns()))
+                    self._publish(task_changed(old, new, service, self._now_ns()))
                 else:
                     self._changed(event.obj.id, event.old, event.new)
 
-    def _compare(self, view: View) -> None:
+    def _publish_differences(self, view: View) -> None:
         """Makes events for the objects in ``view`` that differ from their last known state."""
         present = _objects(view)
         for object_id in self._known.keys() | present.keys():
@@ -102,9 +102,9 @@ class EventFeed:
         event = described(old, new, self._now_ns())
         if new is None:
             self._known.pop(object_id, None)
-        elif isinstance(new, Told):
+        elif isinstance(new, EventSubject):
             self._known[object_id] = new
-        self._tell(event)
+        self._publish(event)
 
     def check_leader(self) -> None:
         """Makes an event for the old and for the new leader, if the leader has changed since the last call."""
@@ -115,7 +115,7 @@ class EventFeed:
         for node_id, leads in ((old_id, False), (leader_id, True)):
             node = nodes.get(node_id)
             if node is not None:
-                self._tell(leader_changed(node, leads=leads, now_ns=self._now_ns()))
+                self._publish(leader_changed(node, leads=leads, now_ns=self._now_ns()))
         self._leader_id = leader_id
 
     def _present_leader(self) -> str:
@@ -125,7 +125,7 @@ class EventFeed:
     def _now_ns(self) -> int:
         return round(self._clock.now() * 1_000_000) * 1000
 
-    def _tell(self, event: ClusterEvent | None) -> None:
+    def _publish(self, event: ClusterEvent | None) -> None:
         """Remembers an event, and queues it for every client that watches events of its type."""
         if event is None:
             return
@@ -194,9 +194,9 @@ class _Watcher:
         return events
 
 
-def _objects(view: View) -> dict[str, Told]:
+def _objects(view: View) -> dict[str, EventSubject]:
     """Returns all services, nodes, networks, secrets and configs, by ID."""
-    objects: Iterable[Told] = chain(
+    objects: Iterable[EventSubject] = chain(
         view.services.values(),
         view.nodes.values(),
         view.networks.values(),

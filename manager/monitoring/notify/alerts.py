@@ -71,14 +71,14 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
     """Returns the timers updated with a new status: timers start for problems that have appeared or disappeared,
     and continue for the unchanged problems.
     """
-    problems = _by_alert(status)
+    problems = _problems_by_alert_id(status)
     unready = {node.id for node in view.nodes.values() if node.status.state is not NodeState.READY}
     lost = {node_id for node_id in unready if f"node/{node_id}" in problems}
     held_back = _held_back(timers, stored.silenced_reboots(status.time), problems, view)
-    own = {
+    announceable = {
         key: problem
         for key, problem in problems.items()
-        if key not in held_back and not _follows_from(lost, problem, view)
+        if key not in held_back and not _follows_from_lost_node(lost, problem, view)
     }
     # The IDs of volumes and nodes change when a restored swarm gets new hosts, but their problems stay.
     titles = {problem.title for problem in status.problems}
@@ -90,8 +90,12 @@ def observe(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vi
     ]
     return Timers(
         timers.began_s,
-        {key: timers.present.get(key, now_s) for key in own},
-        {key: timers.errors.get(key, now_s) for key, each in own.items() if each.severity is Severity.ERROR},
+        {key: timers.present.get(key, now_s) for key in announceable},
+        {
+            key: timers.errors.get(key, now_s)
+            for key, problem in announceable.items()
+            if problem.severity is Severity.ERROR
+        },
         {key: timers.absent.get(key, now_s) for key in gone},
         held_back,
         listed,
@@ -104,24 +108,24 @@ def decide(timers: Timers, stored: Notifications, status: SwarmStatus, view: Vie
 
     ``timers`` must be what ``observe`` has returned for this ``status``.
     """
-    now, problems = status.time, _by_alert(status)
-    alerts = {each.id: each for each in stored.alerts if now - (each.resolved_at or now) < FLAP_WINDOW}
-    told = []
+    now, problems = status.time, _problems_by_alert_id(status)
+    alerts = {alert.id: alert for alert in stored.alerts if now - (alert.resolved_at or now) < FLAP_WINDOW}
+    due = []
     ages_s = dict(_unannounced(timers, alerts, now_s))
     if not stored.is_silent(now) and any(age_s >= ANNOUNCE_AFTER_S for age_s in ages_s.values()):
         for key in (key for key, age_s in ages_s.items() if age_s >= GROUP_AFTER_S):
             alerts[key] = _alert(key, problems[key], alerts.pop(key, None), view)
-            told.append(_announcement(alerts[key], problems[key], now))
+            due.append(_announcement(alerts[key], problems[key], now))
     for key, since_s in timers.absent.items():
         alert = alerts.get(key)
         if alert is None or now_s - timers.began_s < TAKEOVER_S:
             continue
         if now_s - since_s >= _resolve_after_s(alert, view):
             alerts[key] = replace(alert, resolved_at=now)
-            told.append(_resolution(alert, view, now))
+            due.append(_resolution(alert, view, now))
     # The alerts of listed problems are forgotten last, as these problems would be announced again.
     kept = sorted(alerts.values(), key=lambda alert: (alert.resolved_at is None, alert.id in problems))
-    return replace(stored, alerts=tuple(kept[-MAX_ALERTS:])).with_queued(told)
+    return replace(stored, alerts=tuple(kept[-MAX_ALERTS:])).with_queued(due)
 
 
 def deliverable(queued: Sequence[Notification], listed_ids: Set[str] | None) -> list[Notification]:
@@ -149,7 +153,7 @@ def _resolve_after_s(alert: Alert, view: View) -> float:
     return RESOLVE_AFTER_S
 
 
-def _by_alert(status: SwarmStatus) -> dict[str, Problem]:
+def _problems_by_alert_id(status: SwarmStatus) -> dict[str, Problem]:
     """Returns the status's problems by the ID of their alert. If several problems share an alert, the worst is
     kept.
     """
@@ -185,7 +189,7 @@ def _held_back(timers: Timers, rebooted_ids: Set[str], problems: Mapping[str, Pr
     return held_back
 
 
-def _follows_from(lost: Set[str], problem: Problem, view: View) -> bool:
+def _follows_from_lost_node(lost: Set[str], problem: Problem, view: View) -> bool:
     """Returns whether the problem is a warning that is explained by the loss of the nodes whose IDs are in
     ``lost``.
     """

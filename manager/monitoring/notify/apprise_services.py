@@ -85,8 +85,8 @@ def notify_service(order: DeliveryOrder) -> DeliveryOutcome:
         message = message_of(unresolved, message.swarm_id, message.sender)
         if is_test:
             kind = apprise.NotifyType.WARNING  # Opsgenie and Jira make no request for mere information
-    with _watched(service) as traffic:
-        outcome = _send(service, _versions(service, scheme, message), kind, traffic)
+    with _recorded_traffic(service) as traffic:
+        outcome = _send(service, _shortened_versions(service, scheme, message), kind, traffic)
     if outcome.result is not Result.DONE:
         return outcome
     if scheme in _ONE_WAY_SCHEMES:
@@ -110,7 +110,7 @@ def _missing_requirement(scheme: str) -> str:
     return ""
 
 
-def _versions(service: apprise.NotifyBase, scheme: str, message: Message) -> Iterator[tuple[str, str]]:
+def _shortened_versions(service: apprise.NotifyBase, scheme: str, message: Message) -> Iterator[tuple[str, str]]:
     """Yields a title and a text that fit the service's size limit, and then shorter versions to try if the service
     refuses the text.
     """
@@ -190,7 +190,7 @@ def _send(
 
 
 @contextmanager
-def _watched(service: apprise.NotifyBase) -> Iterator[_Traffic]:
+def _recorded_traffic(service: apprise.NotifyBase) -> Iterator[_Traffic]:
     """Records the requests that Apprise makes for a service while the context is open. It also makes the service
     skip the recipients that an earlier attempt has reached.
     """

@@ -28,12 +28,14 @@ async def deliver(order: DeliveryOrder) -> DeliveryOutcome:
         return DeliveryOutcome(Result.FAILED, str(exc))
 
 
-def order_for(target: NotifyTarget, told: Sequence[Notification], view: View, sender_id: str) -> DeliveryOrder:
+def order_for(
+    target: NotifyTarget, notifications: Sequence[Notification], view: View, sender_id: str
+) -> DeliveryOrder:
     """Returns the order that sends the notifications to a target as one message. For the heartbeat target, returns
     the order that calls its URL.
     """
     if target.name == HEARTBEAT:
         return DeliveryOrder("ping", target.url)
     node, swarm_id = view.nodes.get(sender_id), view.cluster.id if view.cluster is not None else ""
-    message = message_of(told, swarm_id, node.display_name if node is not None else sender_id)
+    message = message_of(notifications, swarm_id, node.display_name if node is not None else sender_id)
     return DeliveryOrder("send", target.url, msgspec.json.encode(message))

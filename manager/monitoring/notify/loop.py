@@ -172,9 +172,9 @@ class Notifier:
         # The advice to force a new cluster is left out: the other managers may have a quorum, and the swarm would
         # split.
         problems = tuple(
-            replace(each, last_resort="", commands=())
-            for each in status.problems
-            if is_leaderless and each.id == LEADER_PROBLEM_ID and (is_announced or not is_expected)
+            replace(problem, last_resort="", commands=())
+            for problem in status.problems
+            if is_leaderless and problem.id == LEADER_PROBLEM_ID and (is_announced or not is_expected)
         )
         status, view, now_s = (
             replace(status, problems=problems, omitted=0),
@@ -202,9 +202,9 @@ class Notifier:
         The targets take turns, because each delivery starts a child process, which needs memory.
         """
         targets = stored_in(self._store.view).targets
-        known = {(each.name, each.url) for each in targets}
-        self._attempts = {key: each for key, each in self._attempts.items() if key in known}
-        for target in sorted(targets, key=lambda each: self._attempts_of(each).failures):
+        known = {(target.name, target.url) for target in targets}
+        self._attempts = {key: attempts for key, attempts in self._attempts.items() if key in known}
+        for target in sorted(targets, key=lambda target: self._attempts_of(target).failures):
             if self._is_due(target):
                 await self._send(target)
 

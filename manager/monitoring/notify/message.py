@@ -142,7 +142,9 @@ def _rank(notification: Notification) -> int:
     """Returns the sort key of a notification: 0 for an error, 1 for a warning, and 2 for a resolution or a
     test.
     """
-    return 2 if notification.event in ("resolved", "test") else int(notification.severity is Severity.WARNING)
+    if notification.event in ("resolved", "test"):
+        return 2
+    return 1 if notification.severity is Severity.WARNING else 0
 
 
 def _label(notification: Notification) -> str:

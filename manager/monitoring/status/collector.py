@@ -129,9 +129,11 @@ class StatusCollector:
         Raft's own answer is not enough: followers still name a dead leader while they are too few for an election.
         """
         leader = self._raft.leader
-        has_one = self._raft.is_leader or (leader is not None and self._is_reachable(leader.node_id))
-        self._leaderless_since = None if has_one else self._leaderless_since or timestamp(self._clock.now())
-        return has_one
+        if self._raft.is_leader or (leader is not None and self._is_reachable(leader.node_id)):
+            self._leaderless_since = None
+            return True
+        self._leaderless_since = self._leaderless_since or timestamp(self._clock.now())
+        return False
 
     def can_elect(self) -> bool:
         """Returns whether this manager reaches a majority of the managers, which usually elects a leader within
@@ -173,7 +175,9 @@ class StatusCollector:
             end_s = self._clock.monotonic()
             self._cached[key] = _Cached(status, index, end_s, end_s - start_s)
             if key == ((), None):
-                self._first_seen = {(each.id, each.severity): each.since for each in status.problems if each.since}
+                self._first_seen = {
+                    (problem.id, problem.severity): problem.since for problem in status.problems if problem.since
+                }
             return status
 
     async def _collect(self, view: View, no_leader: NoLeader | None) -> SwarmStatus:
@@ -184,12 +188,10 @@ class StatusCollector:
             await slices.pause()
         placements = await self._explain_placements(view, services, slices)
         # A follower has a connection to the leader only, or to all managers while it asks for their votes.
-        knows_managers = no_leader is None or not no_leader.is_elected
-        unreachable = {
-            node.id
-            for node in view.nodes.managers()
-            if (not self._is_reachable(node.id) if knows_managers else node.status.is_away)
-        }
+        if no_leader is None or not no_leader.is_elected:
+            unreachable = {node.id for node in view.nodes.managers() if not self._is_reachable(node.id)}
+        else:
+            unreachable = {node.id for node in view.nodes.managers() if node.status.is_away}
         observer = self._observer
         self._promotions = pending_promotions(self._store.view, self._promotions, now)
         facts = StatusFacts(
@@ -226,7 +228,7 @@ class StatusCollector:
         """Returns the scheduler's explanation for one unplaced task of each service that has such a task, by the
         service's ID.
         """
-        waiting = list(islice(filter(None, (each.unplaced for each in services)), MAX_PROBLEMS))
+        waiting = list(islice(filter(None, (health.unplaced for health in services)), MAX_PROBLEMS))
         if not waiting:
             return {}
         snapshot = await take_snapshot(self._store.view, view, slices)

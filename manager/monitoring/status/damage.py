@@ -55,8 +55,15 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
     """Yields a warning for each node that has lately deleted backups for lack of space, and for each volume whose
     backups could not be copied to a second host.
     """
+    yield from _eviction_problems(view)
+    yield from _single_host_problems(view, now)
+
+
+def _eviction_problems(view: View) -> Iterator[Problem]:
     evictions = [op for op in view.operations.values() if op.spec.kind == EVICTION]
-    for node in view.nodes.values() if evictions else ():
+    if not evictions:
+        return
+    for node in view.nodes.values():
         if own := sorted((op for op in evictions if node.id in op.spec.volumes), key=lambda op: op.created_at):
             earlier = f" That has happened {len(own)} times within a day." if len(own) > 1 else ""
             yield Problem(
@@ -70,10 +77,14 @@ def history_problems(view: View, now: datetime) -> Iterator[Problem]:
                 remedy="Free some disk space there, add a node, or add a store with 'pyswarm backup store add'.",
                 commands=(command_line("pyswarm backup ls"),),
             )
-    failed = {
-        k: op for k, op in latest_operations(view, records.COPY).items() if op.state is OperationState.FAILED
-    }
-    for uid, backups in records.by_volume(redundancy.on_one_host(view, now) if failed else ()).items():
+
+
+def _single_host_problems(view: View, now: datetime) -> Iterator[Problem]:
+    latest_copies = latest_operations(view, records.COPY)
+    failed = {lock: op for lock, op in latest_copies.items() if op.state is OperationState.FAILED}
+    if not failed:
+        return
+    for uid, backups in records.by_volume(redundancy.on_one_host(view, now)).items():
         if (attempt := failed.get(redundancy.lock_of(uid))) is not None:
             spec = backups[-1].spec
             yield Problem(
@@ -94,42 +105,63 @@ def _damage_problem(view: View, uid: str, bad: Sequence[Backup], good: Sequence[
     suspect.
     """
     newest = bad[-1]
-    name, hostname, remedies, commands = newest.spec.name, newest.spec.hostname, [], []
-    volume = next((each for each in view.volumes.values() if each.uid == uid), None)
+    name, hostname, backup_command = newest.spec.name, newest.spec.hostname, ""
+    volume = next((volume for volume in view.volumes.values() if volume.uid == uid), None)
     node = view.nodes.get(volume.node_id) if volume is not None else None
-    # A backup that has a good copy elsewhere is not offered for 'backup rm', which would remove the good copy too.
-    intact = {backup.original_id for backup in good}
-    if any(backup.original_id in intact for backup in bad):
-        remedies.append(
-            "Check the store's disk. Backups that another host has are copied again where there is room."
-        )
     if volume is not None and node is not None:
         name, hostname = volume.spec.name, node.display_name
         if not node.status.is_away and not (good and good[-1].made_at >= newest.made_at):
-            remedies.append("Make a new backup, which shares no data with them.")
-            commands.append(command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name)))
-    intact |= {backup.original_id for backup in bad if backup.may_be_intact}
-    if lost := list(dict.fromkeys(each.original_id[:12] for each in bad if each.original_id not in intact)):
-        remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
-        commands.append(command_line("pyswarm backup rm", *lost))
-    counts = ((sum(backup.state is state for backup in bad), word) for state, word in _WORDS.items())
-    found = ", ".join(f"{count} {word}" for count, word in counts if count)
-    holder = view.nodes.get(newest.repository.node_id)
-    where = (
-        f"on {holder.display_name}" if holder is not None else f"in {newest.repository.store or 'a lost store'}"
-    )
-    left = f"The newest good one is {good[-1].original_id[:12]}." if good else "No good one is left."
-    is_missing = all(backup.state is BackupState.MISSING for backup in bad)
-    is_certain = not all(backup.may_be_intact for backup in bad)
-    what = "are missing" if is_missing else "are damaged" if is_certain else "may be damaged"
+            backup_command = command_line("pyswarm volume backup", on_host(view.nodes.ref_of(node.id), name))
+    remedy, commands = _damage_remedy(bad, good, backup_command)
     return Problem(
         id=f"backup/{uid}/damage",
         severity=Severity.WARNING,
         kind="backup",
         name=on_host(hostname, name),
-        title=f"Backups of volume {name} {what}",
+        title=f"Backups of volume {name} {_verdict(bad)}",
         since=min((backup.checked_at for backup in bad if backup.checked_at is not None), default=None),
-        cause=f"Backups {where} do not count: {found}. {left}",
-        remedy=" ".join(remedies) or "Wait for their verification.",
-        commands=tuple(commands),
+        cause=_damage_cause(view, bad, good),
+        remedy=remedy,
+        commands=commands,
     )
+
+
+def _verdict(bad: Sequence[Backup]) -> str:
+    if all(backup.state is BackupState.MISSING for backup in bad):
+        return "are missing"
+    return "may be damaged" if all(backup.may_be_intact for backup in bad) else "are damaged"
+
+
+def _damage_cause(view: View, bad: Sequence[Backup], good: Sequence[Backup]) -> str:
+    counts = ((sum(backup.state is state for backup in bad), word) for state, word in _WORDS.items())
+    found = ", ".join(f"{count} {word}" for count, word in counts if count)
+    repository = bad[-1].repository
+    holder = view.nodes.get(repository.node_id)
+    where = f"on {holder.display_name}" if holder is not None else f"in {repository.store or 'a lost store'}"
+    left = f"The newest good one is {good[-1].original_id[:12]}." if good else "No good one is left."
+    return f"Backups {where} do not count: {found}. {left}"
+
+
+def _damage_remedy(
+    bad: Sequence[Backup], good: Sequence[Backup], backup_command: str
+) -> tuple[str, tuple[str, ...]]:
+    """Returns the remedy for a volume's bad backups, and the commands that go with it.
+
+    ``backup_command`` makes a new backup of the volume. It is empty if a new backup is not needed or not possible.
+    """
+    remedies, commands = [], []
+    # A backup that has a good copy elsewhere is not offered for 'backup rm', which would remove the good copy too.
+    intact_ids = {backup.original_id for backup in good}
+    if any(backup.original_id in intact_ids for backup in bad):
+        remedies.append(
+            "Check the store's disk. Backups that another host has are copied again where there is room."
+        )
+    if backup_command:
+        remedies.append("Make a new backup, which shares no data with them.")
+        commands.append(backup_command)
+    intact_ids |= {backup.original_id for backup in bad if backup.may_be_intact}
+    lost_ids = dict.fromkeys(backup.original_id[:12] for backup in bad if backup.original_id not in intact_ids)
+    if lost_ids:
+        remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
+        commands.append(command_line("pyswarm backup rm", *lost_ids))
+    return " ".join(remedies) or "Wait for their verification.", tuple(commands)

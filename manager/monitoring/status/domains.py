@@ -32,13 +32,13 @@ def request_problems(view: View, availability: Mapping[str, Availability]) -> It
         return
     of_proxies = next(why_proxies(list(view.nodes.values())), None)
     if of_proxies is not None and of_proxies.state is DomainState.UNAVAILABLE:
-        yield _no_proxy(services, of_proxies)
+        yield _no_proxy_problem(services, of_proxies)
     for service in services:
-        if problem := _of_service(view, service, availability.get(service.id, Availability())):
+        if problem := _service_request_problem(view, service, availability.get(service.id, Availability())):
             yield problem
 
 
-def _no_proxy(services: Sequence[Service], why: DomainProblem) -> Problem:
+def _no_proxy_problem(services: Sequence[Service], why: DomainProblem) -> Problem:
     first_name = min(service.endpoint.domains[0].name for service in services)
     return Problem(
         id="domain/all/proxy",
@@ -53,7 +53,7 @@ def _no_proxy(services: Sequence[Service], why: DomainProblem) -> Problem:
     )
 
 
-def _of_service(view: View, service: Service, availability: Availability) -> Problem | None:
+def _service_request_problem(view: View, service: Service, availability: Availability) -> Problem | None:
     domains, secret_id = routed_domains(service), service.endpoint.domain_options.auth
     if secret_id and (why := why_passwords(view, secret_id)):
         return _problem(service, domains, why, None, sentence(why.hint), ())

@@ -75,7 +75,7 @@ class FactFinder:
         view = self._store.view
         # A host that has joined again has the address of its old node, so the newest node wins.
         nodes = sorted(view.nodes.values(), key=lambda node: node.created_at)
-        owners = {addr: n.id for n in nodes for addr in known_addrs(n)}
+        owners = {addr: node.id for node in nodes for addr in known_addrs(node)}
         hosts = {name: {owners.get(addr, "") for addr in found} for name, found in self._addresses.items()}
         return HostLossFacts(
             missing_paths=self._missing_paths,
@@ -90,9 +90,9 @@ class FactFinder:
 
     async def refresh(self) -> None:
         """Asks the nodes again about their paths and volumes, and looks up the services' domains again."""
-        await asyncio.gather(self._ask_paths(), self.ask_volumes())
+        await asyncio.gather(self._ask_missing_paths(), self.ask_volumes())
         if self._resolve is not None:
-            await self._ask_names(self._resolve)
+            await self._resolve_domains(self._resolve)
 
     async def ask_volumes(self) -> None:
         """Asks the nodes again which volumes they have under the names of the swarm's volumes, and what they have
@@ -144,16 +144,18 @@ class FactFinder:
         view = self._store.view
         # An answer may be from any moment of the query, so a volume is known if the store had it before or after.
         known, names = before | _accounted_for(view), {volume.spec.name for volume in view.volumes.values()}
-        standby_ids = {volume_id(v.replication.any_standby_id, v.spec.name) for v in view.volumes.values()}
+        standby_ids = {
+            volume_id(volume.replication.any_standby_id, volume.spec.name) for volume in view.volumes.values()
+        }
         self._stray_ids = {key: ids for key, ids in self._stray_ids.items() if key in requests}
         for node_id, listed in answers.replies.items():
-            found = {volume_id(node_id, each.name): each for each in listed if each.name in names}
+            found = {volume_id(node_id, volume.name): volume for volume in listed if volume.name in names}
             # A standby has a size, and is listed if it is synchronous or a failover has just promoted it.
             self._stray_ids[node_id] = {
                 key for key in found.keys() - known if key not in standby_ids or found[key].usage is None
             }
 
-    async def _ask_paths(self) -> None:
+    async def _ask_missing_paths(self) -> None:
         """Asks the nodes which of the services' bind mount sources and devices they lack."""
         view = self._store.view
         services = (service for service in view.services.values() if not service.spec.mode.is_global)
@@ -169,13 +171,15 @@ class FactFinder:
                 missing[node_id] = frozenset(path for path, state in pairs if state is PathState.MISSING)
         self._missing_paths = missing
 
-    async def _ask_names(self, resolve: Resolve) -> None:
+    async def _resolve_domains(self, resolve: Resolve) -> None:
         """Looks up the addresses of the services' domains, for as many domains as the timeout allows.
 
         The lookups run one at a time, because each takes one of the few threads that all lookups of the manager
         share.
         """
-        names = {domain.name for each in self._store.view.services.values() for domain in each.endpoint.domains}
+        names = {
+            domain.name for service in self._store.view.services.values() for domain in service.endpoint.domains
+        }
         known = {name: found for name, found in self._addresses.items() if name in names}
         self._addresses = dict.fromkeys(sorted(names - known.keys()), frozenset[str]()) | known
         with suppress(TimeoutError):
@@ -198,4 +202,4 @@ def _accounted_for(view: View) -> set[str]:
     """
     stored = (volume.id for volume in view.volumes.values() if volume.restore is not RestoreState.FAILED)
     outdated = (volume_id(copy.node_id, volume.spec.name) for volume, copy in outdated_copies(view))
-    return {*stored, *outdated, *(each for op in unfinished(view) for each in op.spec.volumes)}
+    return {*stored, *outdated, *(locked_id for op in unfinished(view) for locked_id in op.spec.volumes)}

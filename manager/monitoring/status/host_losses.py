@@ -60,7 +60,7 @@ class HostLosses:
             await self._clock.sleep(_TICK_S)
             if not self._raft.is_leader:
                 self._last, due_s = None, 0.0
-            elif self._clock.monotonic() >= due_s or self._has_other_nodes():
+            elif self._clock.monotonic() >= due_s or self._have_nodes_changed():
                 with suppress(NotLeader):
                     await self._finder.refresh()
                     await self._plan_all()
@@ -115,7 +115,7 @@ class HostLosses:
         )
         return plan
 
-    def _has_other_nodes(self) -> bool:
+    def _have_nodes_changed(self) -> bool:
         """Returns whether a node has joined, been removed, gone down or come back since the last plans were
         made.
         """
@@ -160,9 +160,9 @@ async def _copy_of(view: View, slices: Slices) -> View:
         *(view.services, view.volumes, view.operations, view.backups, view.tasks),
     )
     for kind, objects in [(table.kind, list(table.values())) for table in tables]:
-        for each in objects:
-            if not isinstance(each, Task) or not _is_history(each):
-                copy.tables[kind].put(each)
+        for obj in objects:
+            if not isinstance(obj, Task) or not _is_history(obj):
+                copy.tables[kind].put(obj)
                 await slices.pause()
     return copy
 

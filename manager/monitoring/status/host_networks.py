@@ -25,11 +25,11 @@ def host_network_problems(view: View, reports: Mapping[str, HostNetwork]) -> Ite
     """Yields the problems of the hosts' own networks, each with the IDs of the nodes whose failing probes the
     problem explains. ``reports`` are by node ID.
     """
-    ready = [
-        (node, report)
-        for node_id, report in reports.items()
-        if (node := view.nodes.get(node_id)) is not None and node.status.state is NodeState.READY
-    ]
+    ready = []
+    for node_id, report in reports.items():
+        node = view.nodes.get(node_id)
+        if node is not None and node.status.state is NodeState.READY:
+            ready.append((node, report))
     for problem in _covered_networks(view):
         yield set(), problem
     contested: set[str] = set()

@@ -41,7 +41,7 @@ class LogTails:
         """Returns the problems with the last log lines of their failed tasks added. Lines that do not arrive
         within a short wait are left out, and a later call gets them.
         """
-        wanted = [each.task_id for each in problems if each.task_id][:MAX_TAILS]
+        wanted = [problem.task_id for problem in problems if problem.task_id][:MAX_TAILS]
         # The fetches run in an empty context, as all callers share the result and no caller is charged for it.
         started = {
             task_id: Context().run(self._owner.spawn, self._fetch(task_id), "fetch")
@@ -51,7 +51,7 @@ class LogTails:
         self._tails = dict([*self._tails.items(), *started.items()][-_MAX_KEPT:])
         if started:
             await asyncio.wait(started.values(), timeout=_WAIT_S)
-        return tuple(replace(each, log=self._lines(each.task_id)) for each in problems)
+        return tuple(replace(problem, log=self._lines(problem.task_id)) for problem in problems)
 
     async def stop(self) -> None:
         """Cancels the fetches that are still running."""

@@ -22,11 +22,11 @@ def missing_images(view: View, keys: Collection[str]) -> dict[str, Problem]:
     return {
         service.id: _problem(service)
         for service in view.services.values()
-        if service.spec.pyswarm.image_key in missing and not _is_done(view, service)
+        if service.spec.pyswarm.image_key in missing and not _is_finished_job(view, service)
     }
 
 
-def _is_done(view: View, service: Service) -> bool:
+def _is_finished_job(view: View, service: Service) -> bool:
     """Returns whether the service is a job without a schedule whose tasks have all completed, so that only a new
     deployment runs it again.
     """

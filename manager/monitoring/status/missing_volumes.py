@@ -24,10 +24,10 @@ def missing_volumes(view: View) -> Iterator[tuple[Volume, Problem]]:
     for volume in view.volumes.values():
         if (volume.is_missing or _newer_node(view, volume) is not None) and not is_gone(view, volume.node_id):
             problem = _problem(view, volume)
-            yield volume, _of_path(view, volume, problem) if is_path(volume.spec.name) else problem
+            yield volume, _reworded_for_path(view, volume, problem) if is_path(volume.spec.name) else problem
 
 
-def _of_path(view: View, volume: Volume, problem: Problem) -> Problem:
+def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:
     """Returns the problem of a missing volume reworded for a host path."""
     path, hostname = volume.spec.name, hostname_of(view, volume)
     if volume.mount_point in ("", "/"):
@@ -58,7 +58,7 @@ def _problem(view: View, volume: Volume) -> Problem:
         ]
         if _newer_node(view, volume) is not None:
             rest = []
-        remedy = " Or ".join([sentence(first), *(f"{each}." for each in rest)])
+        remedy = " Or ".join([sentence(first), *(f"{way}." for way in rest)])
     return Problem(
         id=f"volume/{volume.id}/missing",
         severity=Severity.ERROR if any(binds(view, claim) for claim in volume.claims) else Severity.WARNING,

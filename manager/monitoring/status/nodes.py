@@ -42,19 +42,19 @@ class NoLeader(NamedTuple):
 
 
 def leader_problem(
-    missing: NoLeader, unreachable: Sequence[Node], all_managers: Sequence[Node], *, autolock: bool
+    no_leader: NoLeader, unreachable: Sequence[Node], all_managers: Sequence[Node], *, autolock: bool
 ) -> Problem:
     """Returns the problem that a manager reports when it gets no status from a leader: there is no leader, the
     quorum is lost, this manager is cut off, or the leader does not answer.
     """
     managers = len(all_managers)
-    severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(missing.cause)
+    severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(no_leader.cause)
     remedy = (
         "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager: "
         "one whose disk is full cannot vote."
     )
     last_resort = ""
-    if missing.is_elected:
+    if no_leader.is_elected:
         severity, title = Severity.WARNING, "The leader gives no status"
         remedy = "If this lasts, run 'pyswarm doctor' on the leader, or upgrade it if it runs an older release."
     elif unreachable and 2 * len(unreachable) >= managers:
@@ -69,7 +69,8 @@ def leader_problem(
             # The unreachable managers may have a quorum among themselves. This manager cannot tell that from their
             # being down.
             own = sorted(node.display_name for node in all_managers if node not in unreachable)
-            title = f"Manager{'s' * (len(own) > 1)} {abridged(own, MAX_NAMED)} cannot reach the other managers"
+            subject = "Managers" if len(own) > 1 else "Manager"
+            title = f"{subject} {abridged(own, MAX_NAMED)} cannot reach the other managers"
             consequence = " Tasks keep running. If the others are down, nothing can be changed or restarted."
             remedy += " If 'pyswarm status' there shows a leader, only this side is cut off."
             condition = "they are gone for good, and not just cut off"
@@ -83,7 +84,7 @@ def leader_problem(
         kind="swarm",
         name="",
         title=title,
-        since=missing.since,
+        since=no_leader.since,
         cause=cause,
         remedy=remedy,
         last_resort=last_resort,
@@ -124,7 +125,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
         since = status.since if status.engineless else None
         return _problem(node, "", title, cause, remedy, detail=node.description.engine_error, since=since)
     is_manager, is_drained = node.spec.role is NodeRole.MANAGER, node.spec.availability is NodeAvailability.DRAIN
-    has_data = any(is_needed(view, each) for each in stranded)
+    has_data = any(is_needed(view, volume) for volume in stranded)
     if status.state is not NodeState.DOWN or (is_drained and not is_manager and not has_data):
         return None
     ref, has_left = view.nodes.ref_of(node.id), status.message == LEFT_MESSAGE
@@ -133,7 +134,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     if has_left:
         cause, remedy = "It has left the swarm.", "Join the host again."
     cause = cause or sentence(status.message)
-    advice, commands = _if_gone(view, ref, stranded, plan, is_manager=is_manager)
+    advice, commands = _advice_if_gone(view, ref, stranded, plan, is_manager=is_manager)
     since, last_resort = down_since(view, node), f"Only if it is gone for good, {advice}."
     if rejoined_as(view, name, since) is not None:
         cause += " Its host has joined again as a new node."
@@ -142,7 +143,7 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
             remedy = "If the host still has the data, 'pyswarm service why' shows how to adopt it."
             last_resort = f"Only if the old node's data is gone for good, {advice}."
     if stranded:
-        cause += f" Volumes on it: {abridged(sorted(each.spec.name for each in stranded), MAX_NAMED)}."
+        cause += f" Volumes on it: {abridged(sorted(volume.spec.name for volume in stranded), MAX_NAMED)}."
     return _problem(
         node,
         "",
@@ -156,13 +157,13 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
     )
 
 
-def _if_gone(
+def _advice_if_gone(
     view: View, ref: str, stranded: Sequence[Volume], plan: HostLossPlan | None, *, is_manager: bool
 ) -> Advice:
     """Returns the advice for a node that is gone for good: to fail over if copies can replace its data, and
     otherwise to remove the node.
     """
-    if plan is None and any(newest_copy(view, each) for each in stranded):
+    if plan is None and any(newest_copy(view, volume) for volume in stranded):
         return Advice("see what can continue without it", (command_line("pyswarm node failover --dry-run", ref),))
     advice = advice_for(view, plan) if plan is not None else None
     if advice is not None and advice.commands:
@@ -173,7 +174,7 @@ def _if_gone(
         text += f"; only it has {records.summary(backups)}"
     removal = command_line("pyswarm node rm --force" if stranded or backups else "pyswarm node rm", ref)
     # Services wait for their volumes also after the node is removed.
-    needed = [removal_command(view, each) for each in stranded if is_needed(view, each)][:MAX_NAMED]
+    needed = [removal_command(view, volume) for volume in stranded if is_needed(view, volume)][:MAX_NAMED]
     if needed:
         text = "give up its volumes, so that tasks start empty, and " + text
     if advice is not None:
@@ -186,7 +187,7 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
 
     ``is_unreachable`` says that the node is a manager which the leader does not reach.
     """
-    about, name = node.description, node.display_name
+    description, name = node.description, node.display_name
     if node.status.is_suspect:
         cause = "The managers get no heartbeats from it. It keeps its tasks for now, as its host may only be slow."
         remedy = f"Check the load, the memory and the network of {name}."
@@ -196,10 +197,10 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         return
     doctor = f"Run 'pyswarm doctor' on {name}."
     found: list[tuple[str, str, str, str]] = []
-    if about.role_error:
+    if description.role_error:
         title = f"Node {name} does not work as a {node.spec.role.value}"
-        found.append(("role", title, sentence(about.role_error), doctor))
-    elif is_unreachable and is_locked(about):
+        found.append(("role", title, sentence(description.role_error), doctor))
+    elif is_unreachable and is_locked(description):
         cause = "It has restarted, and does not count for the quorum until it gets the unlock key."
         found.append(("role", f"Manager {name} is locked", cause, f"Run 'pyswarm swarm unlock' on {name}."))
     elif is_unreachable and node.manager_status is not None:
@@ -209,8 +210,10 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         cause = "Until that has finished, it gets no DNS records, and may be drained."
         remedy = f"If {quoted_command('pyswarm node reboot', name)} no longer runs, run it again."
         found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
-    if about.proxy_error:
-        found.append(("proxy", f"The HTTPS proxy does not work on {name}", sentence(about.proxy_error), doctor))
+    if description.proxy_error:
+        found.append(
+            ("proxy", f"The HTTPS proxy does not work on {name}", sentence(description.proxy_error), doctor)
+        )
     if cause := _lack_of_space(node, usage):
         remedy = (
             f"'pyswarm doctor' on {name} names the file system. "
@@ -233,13 +236,14 @@ def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Probl
                 node,
                 "/clock",
                 f"The clock of node {name} differs from the others",
-                f"It is {_rounded(abs(ahead_s))} {way} theirs. Schedules and certificates depend on the clocks.",
+                f"It is {_rounded_duration(abs(ahead_s))} {way} theirs. "
+                "Schedules and certificates depend on the clocks.",
                 "Compare 'date -u' on the hosts, and run 'timedatectl set-ntp true' where it is wrong.",
                 severity=Severity.WARNING,
             )
 
 
-def _rounded(seconds: float) -> str:
+def _rounded_duration(seconds: float) -> str:
     units = (("days", 86_400), ("hours", 3600), ("minutes", 60), ("seconds", 1))
     return next(f"{round(seconds / size_s)} {unit}" for unit, size_s in units if seconds >= 2 * size_s)
 

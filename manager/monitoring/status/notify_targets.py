@@ -13,7 +13,9 @@ def delivery_problems(view: View) -> Iterator[Problem]:
     """Yields a warning for each notification target whose deliveries keep failing, or for which a message was
     given up.
     """
-    for target in view.cluster.notifications.targets if view.cluster is not None else ():
+    if view.cluster is None:
+        return
+    for target in view.cluster.notifications.targets:
         if not target.error:
             continue
         title = f"Notifications to {target.name} fail"

@@ -4,7 +4,7 @@ These are which probes between nodes fail and why, what the nodes' firewalls blo
 data the nodes have kept after a failover, and which containers still use outdated data.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice
 
@@ -77,7 +77,7 @@ class NodeObserver:
         """Asks the nodes once for their failing probes, the usage of nearly full volumes, their unsent volumes and
         the users of outdated copies, and keeps the results.
         """
-        self.failed_paths = await self._ask_paths()
+        self.failed_paths = await self._ask_failed_paths()
         self.usages = await self._ask_usages()
         await self._ask_unsent()
         self.outdated_uses = await self._ask_outdated_uses()
@@ -90,49 +90,58 @@ class NodeObserver:
                 requests.setdefault(copy.node_id, []).append(volume.spec.name)
         return (await self._queries.ask_all(FOREIGN_USE, requests, at_most_s=_TIMEOUT_S)).replies
 
-    async def _ask_paths(self) -> list[FailedPath]:
+    async def _ask_failed_paths(self) -> list[FailedPath]:
         """Asks a sample of the nodes for their probes, and returns the failing paths between nodes that no other
         fault explains. Also notes the faults of firewalls and host networks that the nodes report.
         """
+        ready = [node for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
         ready_before = timestamp(self._clock.now()) - _SETTLE_TIME
         settled = {
-            node.mesh_index: node
-            for node in self._store.view.nodes.values()
-            if node.status.state is NodeState.READY and (node.status.since or node.created_at) < ready_before
+            node.mesh_index: node for node in ready if (node.status.since or node.created_at) < ready_before
         }
-        ids = [node.id for node in self._store.view.nodes.values() if node.status.state is NodeState.READY]
-        self.firewall_faults = {each: self.firewall_faults[each] for each in ids if each in self.firewall_faults}
-        self.host_networks = {each: self.host_networks[each] for each in ids if each in self.host_networks}
-        if not ids:
+        ready_ids = [node.id for node in ready]
+        self._keep_faults_of(ready_ids)
+        if not ready_ids:
             return []
-        start, self._next = self._next % len(ids), self._next + SAMPLE_NODES
-        known = dict.fromkeys(end for path in self.failed_paths for end in (path.target, path.source))
-        known = dict.fromkeys(self.host_networks) | known | dict.fromkeys(self.firewall_faults)
-        asked = (*(ids[start:] + ids[:start])[:SAMPLE_NODES], *islice(known, SAMPLE_NODES))
-        answers = await self._queries.ask_all(NETWORK_PATHS, dict.fromkeys(asked), at_most_s=_TIMEOUT_S)
+        asked_ids = self._next_sample(ready_ids)
+        answers = await self._queries.ask_all(NETWORK_PATHS, dict.fromkeys(asked_ids), at_most_s=_TIMEOUT_S)
         reports = answers.replies
         self._note_firewalls(reports)
-        failed = [
-            path
-            for node in settled.values()
-            if node.id in reports
-            for path in _failed(node.id, reports[node.id], settled)
-        ]
+        failed: list[FailedPath] = []
+        for node in settled.values():
+            if node.id in reports:
+                failed += _failed_paths_from(node.id, reports[node.id], settled)
         # A host that has just died fails its probes before it counts as down, so the other end has to answer too.
-        others = dict.fromkeys(path.target for path in failed if path.target not in asked)
+        other_ends = dict.fromkeys(path.target for path in failed if path.target not in asked_ids)
         more = await self._queries.ask_all(
-            NETWORK_PATHS, dict(islice(others.items(), SAMPLE_NODES)), at_most_s=_TIMEOUT_S
+            NETWORK_PATHS, dict(islice(other_ends.items(), SAMPLE_NODES)), at_most_s=_TIMEOUT_S
         )
-        errors = answers.failed | more.failed
-        alive = {
-            *answers.replies,
-            *more.replies,
-            *(i for i, e in errors.items() if not isinstance(e, NodeUnreachable)),
-        }
+        alive_ids = {*answers.replies, *more.replies}
+        for node_id, error in (answers.failed | more.failed).items():
+            if not isinstance(error, NodeUnreachable):
+                alive_ids.add(node_id)
         explained = self._note_host_networks({**reports, **more.replies})
         return [
-            path for path in failed if path.target in alive and explained.isdisjoint((path.source, path.target))
+            path
+            for path in failed
+            if path.target in alive_ids and explained.isdisjoint((path.source, path.target))
         ]
+
+    def _keep_faults_of(self, node_ids: Sequence[str]) -> None:
+        """Forgets the faults of the firewalls and host networks of all nodes except these."""
+        faults, networks = self.firewall_faults, self.host_networks
+        self.firewall_faults = {node_id: faults[node_id] for node_id in node_ids if node_id in faults}
+        self.host_networks = {node_id: networks[node_id] for node_id in node_ids if node_id in networks}
+
+    def _next_sample(self, ready_ids: list[str]) -> tuple[str, ...]:
+        """Returns the IDs of the nodes to ask in this round: the nodes whose turn it is, and nodes that were
+        part of a fault in the last round. Each call moves the turn on."""
+        start = self._next % len(ready_ids)
+        self._next += SAMPLE_NODES
+        in_turn = (ready_ids[start:] + ready_ids[:start])[:SAMPLE_NODES]
+        path_ends = [end for path in self.failed_paths for end in (path.target, path.source)]
+        suspects = dict.fromkeys([*self.host_networks, *path_ends, *self.firewall_faults])
+        return (*in_turn, *islice(suspects, SAMPLE_NODES))
 
     def _note_host_networks(self, reports: Mapping[str, paths.ProbedPaths]) -> set[str]:
         """Records the faults of the hosts' own networks from these reports. Returns the IDs of the nodes whose
@@ -144,7 +153,7 @@ class NodeObserver:
                 mac = one_line(report.host.rival_mac, _MAC_CHARS)
                 self.host_networks[node_id] = msgspec.structs.replace(report.host, rival_mac=mac)
         now = timestamp(self._clock.now())
-        self._explained_at = {each: at for each, at in self._explained_at.items() if now - at < _SETTLE_TIME}
+        self._explained_at = {node_id: at for node_id, at in self._explained_at.items() if now - at < _SETTLE_TIME}
         for node_ids, _ in host_network_problems(self._store.view, self.host_networks):
             self._explained_at |= dict.fromkeys(node_ids, now)
         return set(self._explained_at)
@@ -161,29 +170,33 @@ class NodeObserver:
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         usages: dict[str, VolumeUsage] = {}
         for node_id, listed in answers.replies.items():
-            usages |= {volume_id(node_id, each.name): each.usage for each in listed if each.usage is not None}
+            usages |= {
+                volume_id(node_id, volume.name): volume.usage for volume in listed if volume.usage is not None
+            }
         return usages
 
     async def _ask_unsent(self) -> None:
         view, now = self._store.view, timestamp(self._clock.now())
         up = {node.id: node for node in view.nodes.values() if view.volumes and not node.status.is_away}
-        self._listed_at = {each: self._listed_at.get(each, EPOCH) for each in up}
+        self._listed_at = {node_id: self._listed_at.get(node_id, EPOCH) for node_id in up}
         due = [
-            each
-            for each, node in up.items()
-            if each in self.unsent
-            or abs(now - self._listed_at[each]) >= _UNSENT_TIME
+            node_id
+            for node_id, node in up.items()
+            if node_id in self.unsent
+            or abs(now - self._listed_at[node_id]) >= _UNSENT_TIME
             or now - (node.status.since or node.created_at) < _UNSENT_TIME
         ]
         requests = dict.fromkeys(sorted(due, key=self._listed_at.__getitem__)[:SAMPLE_NODES], VolumeQuery())
         self._listed_at |= dict.fromkeys(requests, now)
         answers = await self._queries.ask_all(LIST_VOLUMES, requests, at_most_s=_TIMEOUT_S)
         for node_id, listed in answers.replies.items():
-            self.unsent[node_id] = [each.name for each in listed if original_name(each.name)]
-        self.unsent = {each: names for each, names in self.unsent.items() if names and each in up}
+            self.unsent[node_id] = [volume.name for volume in listed if original_name(volume.name)]
+        self.unsent = {node_id: names for node_id, names in self.unsent.items() if names and node_id in up}
 
 
-def _failed(node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]) -> Iterator[FailedPath]:
+def _failed_paths_from(
+    node_id: str, probed: paths.ProbedPaths, by_mesh_index: Mapping[int, Node]
+) -> Iterator[FailedPath]:
     """Yields the paths from one node to other nodes on which its last probes have failed."""
     # Without a transport nothing was sent, as the other host is not in the mesh yet.
     failing = {

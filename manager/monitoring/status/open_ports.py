@@ -16,18 +16,14 @@ def open_ports(view: View) -> tuple[OpenPort, ...]:
     """Returns the published ports of databases that are open to every client, sorted by service. Stopped services
     are left out, as they answer nobody.
     """
-    found = [
-        OpenPort(
-            service=service.spec.name,
-            port=port.published_port or port.target_port,
-            database=database,
-            remedy=OPEN_PORT_REMEDY,
-        )
-        for service in view.services.values()
-        if service.stopped is None
-        for port, database in open_databases(service.endpoint)
-    ]
-    return tuple(sorted(set(found), key=lambda each: (each.service, each.port))[:MAX_OPEN_PORTS])
+    found: set[OpenPort] = set()
+    for service in view.services.values():
+        if service.stopped is not None:
+            continue
+        for port, database in open_databases(service.endpoint):
+            number = port.published_port or port.target_port
+            found.add(OpenPort(service=service.spec.name, port=number, database=database, remedy=OPEN_PORT_REMEDY))
+    return tuple(sorted(found, key=lambda open_port: (open_port.service, open_port.port))[:MAX_OPEN_PORTS])
 
 
 def ignored_label(service: Service) -> Explanation | None:

@@ -157,15 +157,17 @@ def swarm_status(view: View, facts: StatusFacts) -> SwarmStatus:
         found += outdated_use_problems(view, facts.outdated_uses)
         found += stalled_promotions(view, facts.promotions, facts.now)
         found += conflict_problems(view, facts.refused_hosts)
-    problems = sorted((_completed(each, affected.get(each.id, ()), facts) for each in found), key=_rank)
+    problems = sorted(
+        (_with_affected_and_since(problem, affected.get(problem.id, ()), facts) for problem in found), key=_rank
+    )
     return SwarmStatus(
-        healthy=all(each.severity is not Severity.ERROR for each in problems),
+        healthy=all(problem.severity is not Severity.ERROR for problem in problems),
         stale=facts.no_leader is not None,
         time=facts.now,
         summary=_summary(view, facts, len(broken)),
         problems=tuple(problems[:MAX_PROBLEMS]),
         omitted=max(len(problems) - MAX_PROBLEMS, 0),
-        unprotected=unprotected(view, {each.id for each in problems}),
+        unprotected=unprotected(view, {problem.id for problem in problems}),
         open_ports=open_ports(view),
         reboot_required=tuple(sorted(node.display_name for node in view.nodes.values() if _awaits_reboot(node))),
         host_loss=swarm_summary(facts.loss_plans),
@@ -189,7 +191,7 @@ def _own_problem(
     return service_problem(view, health, facts.placements.get(health.service.id), facts.now) or of_image
 
 
-def _completed(problem: Problem, affected: Sequence[str], facts: StatusFacts) -> Problem:
+def _with_affected_and_since(problem: Problem, affected: Sequence[str], facts: StatusFacts) -> Problem:
     """Returns the problem with the services that it affects, which make it an error, and with the earliest known
     time of its start.
 
@@ -209,14 +211,14 @@ def _rank(problem: Problem) -> tuple[bool, int, datetime, str]:
 def _summary(view: View, facts: StatusFacts, broken: int) -> Summary:
     ready = sum(node.status.state is NodeState.READY for node in view.nodes.values())
     managers = len(view.nodes.managers())
-    counts = [each.counts for each in facts.services if not each.service.spec.mode.is_job]
+    counts = [health.counts for health in facts.services if not health.service.spec.mode.is_job]
     # During an update a service may have more tasks than it needs, which must not hide what another one lacks.
-    running = sum(min(each.running_tasks, each.desired_tasks) for each in counts)
+    running = sum(min(count.running_tasks, count.desired_tasks) for count in counts)
     return Summary(
         NodeCount(ready, len(view.nodes)),
         ManagerCount(managers - len(facts.unreachable_managers), managers),
         ServiceCount(len(facts.services) - broken, len(facts.services)),
-        TaskCount(running, sum(each.desired_tasks for each in counts)),
+        TaskCount(running, sum(count.desired_tasks for count in counts)),
     )
 
 
@@ -235,7 +237,11 @@ class _RootCauses:
         self._tunnels: dict[str, str] = {}
         self._stranded: dict[tuple[str, int], str] = {}
         self._full: dict[tuple[str, int], str] = {}
-        self.problems = [*self._of_nodes(facts), *self._of_tunnels(facts), *self._of_volumes(facts)]
+        self.problems = [
+            *self._node_problems(facts),
+            *self._network_problems(facts),
+            *self._volume_problems(facts),
+        ]
         self.problems += firewall_problems(view, facts.firewall_faults)
         self.problems += nodes.clock_problems(view, facts.clock_offsets_s)
         #: ``_inactive`` has the nodes that work, but are drained or paused. ``awaited`` has, by ID, those of them
@@ -247,7 +253,7 @@ class _RootCauses:
         ]
         self.awaited: dict[str, Node] = {}
 
-    def _of_nodes(self, facts: StatusFacts) -> Iterator[Problem]:
+    def _node_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         view = self._view
         stranded: dict[str, list[Volume]] = {}
         for volume in stranded_volumes(view):
@@ -274,13 +280,13 @@ class _RootCauses:
         for volume in stranded:
             self._stranded |= {(claim.service_id, claim.slot): problem_id for claim in volume.claims}
 
-    def _of_tunnels(self, facts: StatusFacts) -> Iterator[Problem]:
+    def _network_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         of_hosts = host_network_problems(self._view, facts.host_networks)
         for ends, problem in (*of_hosts, *tunnel_problems(self._view, facts.failed_paths)):
             self._tunnels = dict.fromkeys(ends, problem.id) | self._tunnels
             yield problem
 
-    def _of_volumes(self, facts: StatusFacts) -> Iterator[Problem]:
+    def _volume_problems(self, facts: StatusFacts) -> Iterator[Problem]:
         has_quorum = facts.no_leader is None or facts.no_leader.is_elected
         for volume, problem in synchronous_problems(self._view, () if has_quorum else facts.unreachable_managers):
             if problem.severity is Severity.ERROR:
@@ -302,14 +308,14 @@ class _RootCauses:
         ``visited`` has the IDs of the services that were already followed through their dependencies.
         """
         if health.no_node:
-            return self._only_fitting(health)
+            return self._problem_of_fitting_nodes(health)
         # A paused update needs a command of its own, also after its cause is gone.
         if not health.troubles or rollback.is_halted(health.service):
             return ""
-        is_unplaced = any(each.symptom is Symptom.UNPLACED for each in health.troubles)
-        fitting = self._only_fitting(health) if is_unplaced else ""
-        dependency = self._failed_dependency(health, visited | {health.service.id})
-        roots = (self._root_of_slot(health, each, fitting, dependency) for each in health.troubles)
+        is_unplaced = any(trouble.symptom is Symptom.UNPLACED for trouble in health.troubles)
+        fitting = self._problem_of_fitting_nodes(health) if is_unplaced else ""
+        dependency = self._root_of_failed_dependency(health, visited | {health.service.id})
+        roots = (self._root_of_slot(health, trouble, fitting, dependency) for trouble in health.troubles)
         first = next(roots)
         return first if first and all(roots) else ""
 
@@ -330,7 +336,7 @@ class _RootCauses:
         tunnel = self._tunnels.get(trouble.failures[0].node_id, "") if task.spec.networks else ""
         return self._full.get(slot) or dependency or tunnel
 
-    def _only_fitting(self, health: ServiceHealth) -> str:
+    def _problem_of_fitting_nodes(self, health: ServiceHealth) -> str:
         """Returns the ID of the problem that makes all nodes unusable that meet the service's constraints: an
         outage, or else a drain or pause.
 
@@ -352,7 +358,7 @@ class _RootCauses:
         self.awaited |= fitting
         return nodes.INACTIVE_PROBLEM_ID if fitting else ""
 
-    def _failed_dependency(self, health: ServiceHealth, visited: frozenset[str]) -> str:
+    def _root_of_failed_dependency(self, health: ServiceHealth, visited: frozenset[str]) -> str:
         """Looks for a service that is down and on which this service depends, directly or not. Returns the ID of
         that service's root cause or own problem, or an empty string if no dependency is down.
         """

@@ -46,7 +46,7 @@ class ServiceHealth(NamedTuple):
     @property
     def unplaced(self) -> Task | None:
         """The first task for which the scheduler finds no node, or None if there is no such task."""
-        return next((each.task for each in self.troubles if each.symptom is Symptom.UNPLACED), None)
+        return next((trouble.task for trouble in self.troubles if trouble.symptom is Symptom.UNPLACED), None)
 
     @property
     def is_down(self) -> bool:
@@ -83,19 +83,19 @@ def service_problem(
     service = health.service
     if health.troubles:
         repaired_at = _dependencies_started_at(view, service)
-        acute = [each for each in health.troubles if not is_recovering(each, repaired_at, now)]
+        acute = [trouble for trouble in health.troubles if not is_recovering(trouble, repaired_at, now)]
         trouble = (acute or health.troubles)[0]
         severity = Severity.ERROR if acute and trouble.symptom < Symptom.SLOW else Severity.WARNING
         # Visitors do not care why a start takes so long.
         is_site_down = bool(service.endpoint.domains) and not health.counts.running_tasks
         if rollback.is_halted(service) or is_site_down:
             severity = Severity.ERROR
-        told = _with_context(health, trouble.task, _explain(view, service, trouble, placement, now))
+        explanation = _with_context(health, trouble.task, _explain(view, service, trouble, placement, now))
         if not acute:
-            told = told._replace(what="runs again after repeated failures")
-        return _problem(service, told, trouble.since, next(iter(trouble.failures), None), severity)
+            explanation = explanation._replace(what="runs again after repeated failures")
+        return _problem(service, explanation, trouble.since, next(iter(trouble.failures), None), severity)
     if health.no_node:
-        return _problem(service, _no_node(view, service, health.no_node), service.updated_at)
+        return _problem(service, _explain_no_node(view, service, health.no_node), service.updated_at)
     if ignored := ignored_label(service):
         return _problem(service, ignored, None, severity=Severity.WARNING)
     return _update_problem(view, service, now)
@@ -105,19 +105,21 @@ def _dependencies_started_at(view: View, service: Service) -> datetime:
     """Returns when the newest serving task of the service's dependencies started to run, or ``EPOCH`` if there is
     no such task.
     """
-    needed = (find_dependency(view, service.spec, each.service) for each in service.spec.pyswarm.depends_on)
-    tasks = (task for each in needed if each is not None for task in view.tasks.by_service(each.id))
+    needed = (
+        find_dependency(view, service.spec, dependency.service) for dependency in service.spec.pyswarm.depends_on
+    )
+    tasks = (task for other in needed if other is not None for task in view.tasks.by_service(other.id))
     return max((task.status.running_since or EPOCH for task in tasks if task.is_serving), default=EPOCH)
 
 
 def explain_trouble(view: View, service: Service, trouble: SlotTrouble) -> Explanation:
     """Returns the cause of the latest failure in a slot, and a remedy."""
-    return _failure(view, service, trouble.failures[0], is_repeated=len(trouble.failures) > 1)
+    return _explain_task_failure(view, service, trouble.failures[0], is_repeated=len(trouble.failures) > 1)
 
 
 def _problem(
     service: Service,
-    told: Explanation,
+    explanation: Explanation,
     since: datetime | None,
     failed: Task | None = None,
     severity: Severity = Severity.ERROR,
@@ -127,17 +129,17 @@ def _problem(
         severity=severity,
         kind="service",
         name=service.spec.name,
-        title=f"{'Job' if service.spec.mode.is_job else 'Service'} {service.spec.name} {told.what}",
+        title=f"{'Job' if service.spec.mode.is_job else 'Service'} {service.spec.name} {explanation.what}",
         since=since,
-        cause=told.cause,
-        detail=told.detail,
-        task_id=failed.id if failed is not None and told.is_in_application else "",
-        remedy=told.remedy,
-        commands=told.commands,
+        cause=explanation.cause,
+        detail=explanation.detail,
+        task_id=failed.id if failed is not None and explanation.is_in_application else "",
+        remedy=explanation.remedy,
+        commands=explanation.commands,
     )
 
 
-def _failure(view: View, service: Service, task: Task, *, is_repeated: bool) -> Explanation:
+def _explain_task_failure(view: View, service: Service, task: Task, *, is_repeated: bool) -> Explanation:
     node = view.nodes.get(task.node_id)
     return explain_failure(service, task, node.display_name if node else "a removed node", is_repeated=is_repeated)
 
@@ -149,7 +151,7 @@ def _explain(
     if trouble.symptom is Symptom.FAILING:
         return explain_trouble(view, service, trouble)
     if trouble.symptom is Symptom.UNPLACED:
-        return _unplaced(service, task, placement)
+        return _explain_unplaced(service, task, placement)
     if trouble.symptom is Symptom.PAUSED:
         node = view.nodes.get(task.node_id)
         remedy = (
@@ -188,69 +190,74 @@ def _explain(
     return Explanation("is slow to start", cause, remedy, (why,), detail)
 
 
-def _unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> Explanation:
+def _explain_unplaced(service: Service, task: Task, placement: TaskDiagnosis | None) -> Explanation:
     name, what = service.spec.name, "has no node to run on"
     why = command_line("pyswarm service why", name)
     if placement is None or not placement.rejections:
         return Explanation(what, sentence(task.status.err), "See what each node lacks.", (why,))
     first = placement.rejections[0]
     if len(placement.rejections) == 1 and first.filter == "constraints":
-        return _unmet_constraints(service, first.hint)
-    hints = "; ".join(each.hint for each in placement.rejections if each.hint)
+        return _explain_unmet_constraints(service, first.hint)
+    hints = "; ".join(rejection.hint for rejection in placement.rejections if rejection.hint)
     return Explanation(what, sentence(placement.text), f"Change the nodes or the service: {hints}.", (why,))
 
 
-def _unmet_constraints(service: Service, detail: str) -> Explanation:
+def _explain_unmet_constraints(service: Service, detail: str) -> Explanation:
     constraints = service.spec.task_template.placement.constraints
     before = service.previous_spec.task_template.placement.constraints if service.previous_spec else ()
-    suspect = [each for each in constraints if each not in before] or constraints
+    suspects = [constraint for constraint in constraints if constraint not in before] or constraints
+    commands: tuple[str, ...] = ()
+    if suspects:
+        removal = option("--constraint-rm", suspects[0])
+        commands = (command_line("pyswarm service update", removal, service.spec.name),)
     return Explanation(
         "has no node to run on",
         f"No node meets its constraints: {', '.join(constraints)}.",
         "Label or add a node that meets them, or remove a constraint.",
-        tuple(
-            command_line("pyswarm service update", option("--constraint-rm", each), service.spec.name)
-            for each in suspect[:1]
-        ),
+        commands,
         detail,
     )
 
 
-def _no_node(view: View, service: Service, why: str) -> Explanation:
+def _explain_no_node(view: View, service: Service, why: str) -> Explanation:
     if not any(map(Fitness(service, {}).meets_constraints, view.nodes.values())):
-        return _unmet_constraints(service, "")
+        return _explain_unmet_constraints(service, "")
     remedy = "Make a node available that meets its constraints and can run its image."
     return Explanation("has no node to run on", sentence(why), remedy, (command_line("pyswarm node ls"),))
 
 
-def _with_context(health: ServiceHealth, task: Task, told: Explanation) -> Explanation:
+def _with_context(health: ServiceHealth, task: Task, explanation: Explanation) -> Explanation:
     """Returns the explanation with added context: whether the task was restarted or given up, how many tasks still
     run, and whether an update is paused or can be undone.
     """
     service, counts = health.service, health.counts
-    name, facts = service.spec.name, [told.cause]
+    name, facts = service.spec.name, [explanation.cause]
     if has_given_up(task):
         facts.append(sentence(f"it is {task.stop_reason}"))
         again = command_line("pyswarm service update --force", name)
-        told = told._replace(remedy=f"{told.remedy} Then start it again.", commands=(*told.commands, again))
+        explanation = explanation._replace(
+            remedy=f"{explanation.remedy} Then start it again.", commands=(*explanation.commands, again)
+        )
     elif task.restarts > 1:
         facts.append(f"Task {task.name} was restarted {task.restarts} times.")
     if not service.spec.mode.is_job:
         facts.append(f"Tasks running: {counts.running_tasks} of {counts.desired_tasks}.")
     if rollback.is_halted(service):
         facts.append(f"The {_update_or_rollback(service)} is paused.")
-    if service.previous_spec is not None and _state(service) in (rollback.UPDATING, rollback.PAUSED):
+    if service.previous_spec is not None and _update_state(service) in (rollback.UPDATING, rollback.PAUSED):
         back = command_line("pyswarm service rollback", name)
-        told = told._replace(remedy=f"{told.remedy} Or undo the update.", commands=(*told.commands, back))
-    return told._replace(cause=" ".join(facts))
+        explanation = explanation._replace(
+            remedy=f"{explanation.remedy} Or undo the update.", commands=(*explanation.commands, back)
+        )
+    return explanation._replace(cause=" ".join(facts))
 
 
-def _state(service: Service) -> str:
+def _update_state(service: Service) -> str:
     return service.update_status.state if service.update_status is not None else ""
 
 
 def _update_or_rollback(service: Service) -> str:
-    return "update" if _state(service) == rollback.PAUSED else "rollback"
+    return "update" if _update_state(service) == rollback.PAUSED else "rollback"
 
 
 def _update_problem(view: View, service: Service, now: datetime) -> Problem | None:
@@ -275,12 +282,14 @@ def _update_problem(view: View, service: Service, now: datetime) -> Problem | No
     )
     if failed is None:
         tasks = command_line("pyswarm service ps --no-trunc", name)
-        told = Explanation("was rolled back", sentence(update.message), "Fix the update, and repeat it.", (tasks,))
+        explanation = Explanation(
+            "was rolled back", sentence(update.message), "Fix the update, and repeat it.", (tasks,)
+        )
     else:
-        told = _failure(view, service, failed, is_repeated=False)
-        told = told._replace(what=f"was rolled back: the new version {told.what}")
-    told = told._replace(cause=f"{told.cause} The previous version runs.")
-    return _problem(service, told, update.started_at, failed, Severity.WARNING)
+        explanation = _explain_task_failure(view, service, failed, is_repeated=False)
+        explanation = explanation._replace(what=f"was rolled back: the new version {explanation.what}")
+    explanation = explanation._replace(cause=f"{explanation.cause} The previous version runs.")
+    return _problem(service, explanation, update.started_at, failed, Severity.WARNING)
 
 
 def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Problem:
@@ -289,19 +298,22 @@ def _halted_problem(view: View, service: Service, update: UpdateStatus) -> Probl
     """
     name, what = service.spec.name, f"has a paused {_update_or_rollback(service)}"
     commands = [command_line("pyswarm service update --force", name)]
-    commands += [command_line("pyswarm service rollback", name)] if service.previous_spec is not None else []
+    if service.previous_spec is not None:
+        commands.append(command_line("pyswarm service rollback", name))
     tasks = view.tasks.by_service(service.id)
     failed = _last_failed(task for task in tasks if without_volumes(task.spec) == service.spec.task_template)
     if failed is None:
-        told = Explanation(what, sentence(update.message), "Start the update again, or undo it.", tuple(commands))
-    else:
-        told = _failure(view, service, failed, is_repeated=False)
-        told = told._replace(
-            what=f"{what}: a new task {told.what}",
-            remedy=f"{told.remedy} Then start the update again, or undo it.",
-            commands=(*told.commands, *commands),
+        explanation = Explanation(
+            what, sentence(update.message), "Start the update again, or undo it.", tuple(commands)
         )
-    return _problem(service, told, update.started_at, failed)
+    else:
+        explanation = _explain_task_failure(view, service, failed, is_repeated=False)
+        explanation = explanation._replace(
+            what=f"{what}: a new task {explanation.what}",
+            remedy=f"{explanation.remedy} Then start the update again, or undo it.",
+            commands=(*explanation.commands, *commands),
+        )
+    return _problem(service, explanation, update.started_at, failed)
 
 
 def _last_failed(tasks: Iterable[Task]) -> Task | None:

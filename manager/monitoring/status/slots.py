@@ -81,11 +81,12 @@ def slot_troubles(view: View, service: Service, now: datetime) -> list[SlotTroub
         for task in tasks
     )
     image_grace = _image_grace(service, tasks)
-    found = (_trouble(view, service, task, image_grace, now) for task in suspects)
-    return sorted(
-        (each for each in found if each is not None and not (is_stopping and each.symptom is Symptom.UNPLACED)),
-        key=lambda each: (each.symptom, each.since, each.task.id),
-    )
+    found = []
+    for task in suspects:
+        trouble = _trouble(view, service, task, image_grace, now)
+        if trouble is not None and not (is_stopping and trouble.symptom is Symptom.UNPLACED):
+            found.append(trouble)
+    return sorted(found, key=_trouble_order)
 
 
 def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotTrouble]:
@@ -98,17 +99,21 @@ def schedule_troubles(view: View, service: Service, now: datetime) -> list[SlotT
     tasks, run = view.tasks.by_service(service.id), job.job_iteration.index
     present = [task for task in tasks if task.job_iteration == run]
     completed = {task.slot_key for task in present if task.status.state is TaskState.COMPLETE}
-    found = [
-        SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
-        for task in tasks
-        if task.job_iteration == run - 1 and task.slot_key not in completed and has_given_up(task)
-        if (failures := _failures(view, service, task))
-    ]
+    found = []
+    for task in tasks:
+        if task.job_iteration != run - 1 or task.slot_key in completed or not has_given_up(task):
+            continue
+        if failures := _consecutive_failures(view, service, task):
+            found.append(SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures))
     due = schedule.next_run
     if due is not None and now >= min(due + START_GRACE, next_run_of(service.spec, due) or due):
         running = (task for task in present if task.status.state is TaskState.RUNNING)
         found += [SlotTrouble(Symptom.OVERDUE, task, due) for task in running]
-    return sorted(found, key=lambda each: (each.symptom, each.since, each.task.id))
+    return sorted(found, key=_trouble_order)
+
+
+def _trouble_order(trouble: SlotTrouble) -> tuple[Symptom, datetime, str]:
+    return trouble.symptom, trouble.since, trouble.task.id
 
 
 def is_recovering(trouble: SlotTrouble, repaired_at: datetime, now: datetime) -> bool:
@@ -174,7 +179,7 @@ def _trouble(
     if status.state is TaskState.PENDING and status.err and not task.waiting_for:
         is_late = now - task.created_at > PLACEMENT_GRACE
         return SlotTrouble(Symptom.UNPLACED, task, task.created_at) if is_late else None
-    failures = _failures(view, service, task)
+    failures = _consecutive_failures(view, service, task)
     if failures and not (task.is_serving and _has_recovered(task, failures, now)):
         return SlotTrouble(Symptom.FAILING, task, ended_at(failures[-1]), failures)
     # The node's clock may be behind, so the time of the task's state alone is not enough.
@@ -192,35 +197,41 @@ def _has_outdated_volume(view: View, task: Task) -> bool:
     """Returns whether the task's slot has a volume of which another node has a newer copy. Such a task is held
     until a user chooses between the copies.
     """
-    claims = (claim for each in view.volumes.values() if each.replication.newer_node_id for claim in each.claims)
+    claims = (
+        claim for volume in view.volumes.values() if volume.replication.newer_node_id for claim in volume.claims
+    )
     return any((claim.service_id, claim.slot) == (task.service_id, task.slot) for claim in claims)
 
 
-def _failures(view: View, service: Service, task: Task) -> list[Task]:
+def _consecutive_failures(view: View, service: Service, task: Task) -> list[Task]:
     """Returns the tasks of the slot that have failed in a row before ``task``, or up to and including it, the
     newest first. Tasks with another spec or image do not count.
     """
     in_slot = view.tasks.by_slot(service.id, task.slot_key)
     earlier = sorted(
         (
-            each
-            for each in in_slot
-            if each.created_at < task.created_at and each.job_iteration == task.job_iteration
+            other
+            for other in in_slot
+            if other.created_at < task.created_at and other.job_iteration == task.job_iteration
         ),
-        key=lambda each: each.created_at,
+        key=lambda other: other.created_at,
         reverse=True,
     )
     if task.status.state.ended:
-        is_replaced = len(earlier) + 1 < sum(each.job_iteration == task.job_iteration for each in in_slot)
+        is_replaced = len(earlier) + 1 < sum(other.job_iteration == task.job_iteration for other in in_slot)
         if is_replaced or not is_clean(service, task, view.nodes.get(task.node_id)):
             return []
         if _has_left_site_down(view, service, task):
             return [task]
         earlier.insert(0, task)
-    failed = list(takewhile(lambda each: _has_failed(service, each) and _is_alike(each, task), earlier))
+    failed = list(
+        takewhile(lambda other: _has_failed(service, other) and _has_same_spec_and_image(other, task), earlier)
+    )
     # A task that ran for long did not fail for the same reason as the one before it.
-    length = next((at + 1 for at, each in enumerate(failed) if _run_time(each) > MAX_RECOVERY), len(failed))
-    return failed[:length]
+    for position, failure in enumerate(failed):
+        if _run_time(failure) > MAX_RECOVERY:
+            return failed[: position + 1]
+    return failed
 
 
 def _has_left_site_down(view: View, service: Service, task: Task) -> bool:
@@ -234,9 +245,9 @@ def _has_left_site_down(view: View, service: Service, task: Task) -> bool:
     return has_exited and not any(other.is_serving for other in view.tasks.by_service(service.id))
 
 
-def _is_alike(one: Task, other: Task) -> bool:
-    return one.image_key == other.image_key and (
-        one.spec is other.spec or without_volumes(one.spec) == without_volumes(other.spec)
+def _has_same_spec_and_image(task: Task, other: Task) -> bool:
+    return task.image_key == other.image_key and (
+        task.spec is other.spec or without_volumes(task.spec) == without_volumes(other.spec)
     )
 
 

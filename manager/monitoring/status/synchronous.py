@@ -48,9 +48,11 @@ def synchronous_problems(view: View, lost_managers: Collection[str]) -> Iterator
     for volume in view.volumes.values():
         if (status := volume.replication.sync_status) is None:
             continue
-        found = _waiting(view, volume, status) or _degraded(view, volume, status)
+        found = _waiting_finding(view, volume, status) or _degraded_finding(view, volume, status)
         if found is None and status.condition is Condition.CURRENT:
-            found = _without_quorum(view, volume, lost_managers) or _at_risk(view, groups.of_volume(volume))
+            found = _no_quorum_finding(view, volume, lost_managers) or _at_risk_finding(
+                view, groups.of_volume(volume)
+            )
         if found is not None:
             yield volume, _problem(view, volume, status, found)
 
@@ -62,7 +64,7 @@ def service_notes(view: View, service_id: str) -> Iterator[str]:
     for volume in view.volumes.values():
         status = volume.replication.sync_status
         is_used = any(claim.service_id == service_id for claim in volume.claims)
-        if status is not None and is_used and (found := _waiting(view, volume, status)) is not None:
+        if status is not None and is_used and (found := _waiting_finding(view, volume, status)) is not None:
             advice = (
                 f" {found.last_resort.rstrip('.')}: {in_quotes(found.commands[0])}" if found.last_resort else ""
             )
@@ -85,7 +87,7 @@ def _problem(view: View, volume: Volume, status: SyncStatus, found: _Finding) ->
     )
 
 
-def _waiting(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
+def _waiting_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
     """Returns the finding for a volume whose own host is lost or cannot serve it at present, or None if the volume
     is not in such a state.
     """
@@ -101,22 +103,26 @@ def _waiting(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
         return _Finding("does not work", f"Its host says: {status.detail}.", remedy, severity=Severity.ERROR)
     if condition is Condition.BLOCKED:
         cause = f"Its standby on {standby} has every write, but {status.detail}."
-        return _undecided(view, volume, cause, f"Bring {primary} back, or remove that obstacle.")
+        return _needs_user_finding(view, volume, cause, f"Bring {primary} back, or remove that obstacle.")
     if condition in _NO_FAILOVER:
         hosts = f"{primary} or {standby}" if condition is Condition.STANDBY_DOWN else primary
         why = _NO_FAILOVER[condition] if standby_id(volume) else "it has no standby"
-        return _undecided(view, volume, f"Its host or its disk is lost, and {why}.", f"Bring {hosts} back.")
+        return _needs_user_finding(
+            view, volume, f"Its host or its disk is lost, and {why}.", f"Bring {hosts} back."
+        )
     if condition is Condition.PRIMARY_RESTARTED:
         cause = f"Its host has restarted, and only {standby} can tell whether it has the last write."
-        return _undecided(view, volume, cause, f"Bring {standby} back, and let the two hosts reach each other.")
+        return _needs_user_finding(
+            view, volume, cause, f"Bring {standby} back, and let the two hosts reach each other."
+        )
     if condition is Condition.RESTORED:
         cause = "The swarm was restored, and the volume may have failed over since."
         hosts = " and ".join(filter(None, (primary, standby)))
-        return _undecided(view, volume, cause, f"Let {hosts} connect to the managers.")
+        return _needs_user_finding(view, volume, cause, f"Let {hosts} connect to the managers.")
     return None
 
 
-def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
+def _needs_user_finding(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
     """Returns the error for a volume that waits because only a user may decide to go on without one of its two
     hosts. The last resort names the command for that.
     """
@@ -130,7 +136,7 @@ def _undecided(view: View, volume: Volume, cause: str, remedy: str) -> _Finding:
     return _Finding("waits", cause, remedy, commands, last_resort, Severity.ERROR)
 
 
-def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
+def _degraded_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding | None:
     """Returns the warning for a volume that takes writes while its standby is not current, or None if the volume
     is not in such a state.
     """
@@ -155,14 +161,14 @@ def _degraded(view: View, volume: Volume, status: SyncStatus) -> _Finding | None
     return None
 
 
-def _without_quorum(view: View, volume: Volume, lost_managers: Collection[str]) -> _Finding | None:
+def _no_quorum_finding(view: View, volume: Volume, lost_managers: Collection[str]) -> _Finding | None:
     """Returns a warning if the host of the volume or of its standby is among the managers whose loss has cost the
     quorum, and None otherwise.
 
     Without a leader the volume's stored state is not updated, so the volume may be waiting although it looks
     current.
     """
-    for node_id, effect in _effects(volume):
+    for node_id, effect in _effects_without_quorum(volume):
         if node_id in lost_managers:
             hostname = view.nodes.display_name(node_id)
             cause = f"If the host {hostname} is lost, {effect} until the managers have a quorum."
@@ -170,41 +176,46 @@ def _without_quorum(view: View, volume: Volume, lost_managers: Collection[str]) 
     return None
 
 
-def _effects(volume: Volume) -> tuple[tuple[str, str], ...]:
+def _effects_without_quorum(volume: Volume) -> tuple[tuple[str, str], ...]:
     """Returns the IDs of the volume's two nodes, each with a phrase for what its loss does to the volume while the
     managers have no quorum.
     """
     return (volume.node_id, "it does not fail over"), (standby_id(volume), "its writes wait")
 
 
-def _at_risk(view: View, group: Group) -> _Finding | None:
+def _at_risk_finding(view: View, group: Group) -> _Finding | None:
     """Returns a warning if a group's standby is current but would not help: something keeps the group from failing
     over, or the loss of one of its hosts would cost the quorum. Returns None otherwise.
     """
     volume = group.volumes[0]
     # The group's other volumes have findings of their own while their standbys are being set up.
-    is_settled = all(standby_id(each) or not each.settings.is_synchronous for each in group.volumes)
+    is_settled = all(standby_id(member) or not member.settings.is_synchronous for member in group.volumes)
     if is_settled and (obstacle := failover_obstacle(view, group)):
-        others = (each for each in group.volumes if not each.settings.is_synchronous)
-        commands = tuple(_update(view, each) for each in others if each.settings.size_bytes)
-        remedy = "Give every volume that is used with it a size and a synchronous standby."
-        remedy = remedy if not all(each.is_on_drbd for each in group.volumes) else "Remove that obstacle."
+        others = (member for member in group.volumes if not member.settings.is_synchronous)
+        commands = tuple(_sync_standby_command(view, member) for member in others if member.settings.size_bytes)
+        if all(member.is_on_drbd for member in group.volumes):
+            remedy = "Remove that obstacle."
+        else:
+            remedy = "Give every volume that is used with it a size and a synchronous standby."
         cause = f"Its standby is current, but {obstacle}."
         return _Finding("would not fail over by itself", cause, remedy, commands)
-    for node_id, effect in _effects(volume):
+    for node_id, effect in _effects_without_quorum(volume):
         if takes_quorum(view, node_id):
             cause = f"Without {view.nodes.display_name(node_id)} the managers have no quorum, so {effect}."
             return _Finding(
-                "needs three managers", cause, "Promote or add nodes until there are three.", _promote(view)
+                "needs three managers",
+                cause,
+                "Promote or add nodes until there are three.",
+                _promote_commands(view),
             )
     return None
 
 
-def _update(view: View, volume: Volume) -> str:
+def _sync_standby_command(view: View, volume: Volume) -> str:
     return command_line("pyswarm volume update --standby sync", volume_ref(view, volume))
 
 
-def _promote(view: View) -> tuple[str, ...]:
+def _promote_commands(view: View) -> tuple[str, ...]:
     """Returns the command that promotes enough workers to have three managers, or no command if too few workers
     are ready.
     """

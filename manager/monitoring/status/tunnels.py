@@ -53,19 +53,19 @@ def tunnel_problems(view: View, failed: Sequence[FailedPath]) -> Iterator[tuple[
             title=f"The tunnel between {name} and {peers} is blocked",
             cause=f"The hosts are up, but probes through the tunnel fail: {paths[0].kind.error}. "
             "Their tasks cannot reach each other.",
-            remedy=f"Allow {_ports(view, paths[0].kind)} between these hosts in all firewalls, starting with "
-            f"that of {name}. Then check again.",
+            remedy=f"Allow {_failing_ports(view, paths[0].kind)} between these hosts in all firewalls, "
+            f"starting with that of {name}. Then check again.",
             commands=(command_line("pyswarm network check"),),
         )
         yield ends, problem
 
 
-def _ports(view: View, kind: PathKind) -> str:
+def _failing_ports(view: View, kind: PathKind) -> str:
     """Returns the UDP ports of the transports that fail, as a text such as "4789/udp". The probe's error names the
     failing transports, unless all of them fail.
     """
     assert view.cluster is not None  # noqa: S101 - it has nodes
     failing = [name for name in kind.transports if f"over {name}" in kind.error] or kind.transports
     port = view.cluster.data_path_port
-    ports = {port + (name in ("wireguard", "relayed")) for name in failing} or {port}
+    ports = {port + 1 if name in ("wireguard", "relayed") else port for name in failing} or {port}
     return " and ".join(f"{number}/udp" for number in sorted(ports))

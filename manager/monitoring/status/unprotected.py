@@ -33,7 +33,9 @@ def unprotected(view: View, problem_ids: Set[str]) -> tuple[Unprotected, ...]:
     A volume is left out if one of the ``problem_ids`` already reports its backup or standby.
     """
     found = (*_volumes(view, problem_ids), *_paths(view))
-    return tuple(sorted(found, key=lambda each: (each.kind != "volume", each.remedy, each.hostname, each.name)))
+    return tuple(
+        sorted(found, key=lambda entry: (entry.kind != "volume", entry.remedy, entry.hostname, entry.name))
+    )
 
 
 def _volumes(view: View, problem_ids: Set[str]) -> Iterator[Unprotected]:
@@ -68,7 +70,11 @@ def _paths(view: View) -> Iterator[Unprotected]:
     users: dict[str, tuple[set[str], set[str]]] = {}
     remedies: dict[str, str] = {}
     for service in view.services.values():
-        for path in (m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)):
+        for path in (
+            mount.source
+            for mount in unrecorded_binds(service)
+            if not mount.read_only and may_hold_data(mount.source)
+        ):
             if advice := inclusion(service, path):
                 remedies[path] = sentence(advice)
             tasks = (task for task in view.tasks.by_service(service.id) if task.is_wanted)

@@ -48,8 +48,10 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
     names = [copy.source.spec.name for copy in waiting]
     subject, verb = ("Volume", "has") if len(names) == 1 else ("Volumes", "have")
     # A path has the same name on both hosts.
-    continued = {shown(view, c.volume) if is_path(c.volume.spec.name) else c.volume.spec.name for c in waiting}
-    way_back, commands = _way_back(view, node, unsent, waiting)
+    continued = {
+        shown(view, copy.volume) if is_path(copy.volume.spec.name) else copy.volume.spec.name for copy in waiting
+    }
+    way_back, commands = _restore_advice(view, node, unsent, waiting)
     return Problem(
         id=f"volume/{waiting[0].source.id}/unsent",
         severity=Severity.WARNING,
@@ -60,12 +62,12 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
             f"{abridged(sorted(continued), MAX_NAMED)} may lack"
         ),
         cause="A failover has continued on another host from an older copy. Nothing merges the two.",
-        remedy=f"{way_back} Once you no longer need that data, {_removal(view, node, waiting)}.",
+        remedy=f"{way_back} Once you no longer need that data, {_removal_advice(view, node, waiting)}.",
         commands=commands,
     )
 
 
-def _way_back(
+def _restore_advice(
     view: View, node: Node, unsent: UnsentSet, waiting: Sequence[UnsentCopy]
 ) -> tuple[str, tuple[str, ...]]:
     """Returns the advice on how to get unsent writes back, and the commands for that."""
@@ -82,7 +84,7 @@ def _way_back(
     return "The copies are from several failovers. You can download files from their backups.", backups
 
 
-def _removal(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
+def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:
     """Returns a phrase that tells the user how to delete these unsent volumes and paths."""
     names, ways = [copy.source.spec.name for copy in copies], []
     if refs := [on_host(view.nodes.ref_of(node.id), name) for name in names if not is_path(name)]:

@@ -32,7 +32,9 @@ def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
     """
     for node in view.nodes.values():
         space = node.description.volume_space
-        for name in space.nearly_full if space is not None and not node.status.is_away else ():
+        if space is None or node.status.is_away:
+            continue
+        for name in space.nearly_full:
             if (volume := view.volumes.get(volume_id(node.id, name))) is not None:
                 yield node, volume
 
@@ -66,10 +68,7 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
     The volumes of a lost node are left out, as they are part of that node's problem.
     """
     backups = records.by_volume(records.existing(view, view.backups.values()))
-    of_kind = (op for op in view.operations.values() if op.spec.kind == records.BACKUP)
-    operations = sorted((op for op in of_kind if not op.spec.is_for_deployment), key=lambda op: op.created_at)
-    attempts = {each: op for op in operations if op.state.ended for each in op.spec.volumes}
-    running_since = {each: op.created_at for op in operations if not op.state.ended for each in op.spec.volumes}
+    attempts, running_since = _backup_operations(view)
     for volume in view.volumes.values():
         node = view.nodes.get(volume.node_id)
         if node is None or node.status.is_away or volume.is_missing:
@@ -79,11 +78,7 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
         own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
         found = protection.protection_of(view, volume, own)
         is_default = defaults.applies(view, volume, own)
-        made = (backup.fresh_at for backup in protection.of_present_data(volume, own))
-        began_at = running_since.get(volume.id) or max(made, default=_scheduled_since(view, volume, own))
-        late_at = began_at + 2 * timedelta(seconds=found.backup_every_s)
-        if volume.replacement is not None:  # the backup that follows it needs time to begin
-            late_at = max(late_at, volume.replacement.at + FIRST_BACKUP_AFTER)
+        late_at = _overdue_at(view, volume, own, found.backup_every_s, running_since.get(volume.id))
         if found.problem in protection.OBSTACLES.values():
             yield _obstacle_problem(view, node, volume, found)
         elif attempt is not None and _has_failed(attempt, own):
@@ -95,6 +90,36 @@ def copy_problems(view: View, now: datetime) -> Iterator[Problem]:
             yield _backup_problem(view, node, volume, "is overdue", cause, late_at)
         elif is_default and defaults.max_pause_s(volume) == defaults.LONG_PAUSE_S:
             yield _daily_problem(view, node, volume)
+
+
+def _backup_operations(view: View) -> tuple[dict[str, Operation], dict[str, datetime]]:
+    """Returns each volume's last backup operation that has ended, and when each volume's running backup began.
+
+    Both are by volume ID. Backups that were made for a deployment do not count.
+    """
+    of_kind = (op for op in view.operations.values() if op.spec.kind == records.BACKUP)
+    operations = sorted((op for op in of_kind if not op.spec.is_for_deployment), key=lambda op: op.created_at)
+    attempts: dict[str, Operation] = {}
+    running_since: dict[str, datetime] = {}
+    for op in operations:
+        if op.state.ended:
+            attempts |= dict.fromkeys(op.spec.volumes, op)
+        else:
+            running_since |= dict.fromkeys(op.spec.volumes, op.created_at)
+    return attempts, running_since
+
+
+def _overdue_at(
+    view: View, volume: Volume, backups: Sequence[Backup], interval_s: float, running_since: datetime | None
+) -> datetime:
+    """Returns when a volume's next backup counts as overdue: two intervals after the start of the running backup,
+    or else after the newest backup or the start of the schedule."""
+    made = (backup.fresh_at for backup in protection.of_present_data(volume, backups))
+    began_at = running_since or max(made, default=_scheduled_since(view, volume, backups))
+    late_at = began_at + 2 * timedelta(seconds=interval_s)
+    if volume.replacement is not None:  # the backup that follows a replacement of the data needs time to begin
+        late_at = max(late_at, volume.replacement.at + FIRST_BACKUP_AFTER)
+    return late_at
 
 
 def _scheduled_since(view: View, volume: Volume, backups: Sequence[Backup]) -> datetime:

@@ -51,7 +51,7 @@ class UsageLoop:
         have not reported their time are left out.
         """
         own_s = self._clock.now() - self._clock.monotonic()
-        return {node_id: theirs_s - own_s for node_id, theirs_s in self._node_clocks_s.items()}
+        return {node_id: node_s - own_s for node_id, node_s in self._node_clocks_s.items()}
 
     def _reset(self) -> None:
         self.ledger = Ledger(self._step + 1)

@@ -147,10 +147,10 @@ def _node_values(node: Node, tasks: Iterable[Task], usage: UsageLoop, *, has_dat
     yield "pyswarm_node_up", node.status.state is NodeState.READY
     yield "pyswarm_node_down_on_purpose", is_down_on_purpose(node, has_data=has_data)
     yield "pyswarm_node_cpu_capacity_cores", capacity.nano_cpus / 1e9
-    yield "pyswarm_node_cpu_reserved_cores", sum(each.nano_cpus for each in reserved) / 1e9
+    yield "pyswarm_node_cpu_reserved_cores", sum(reservation.nano_cpus for reservation in reserved) / 1e9
     yield "pyswarm_node_cpu_seconds_total", usage.ledger.node_cpu_s(node.id)
     yield "pyswarm_node_memory_capacity_bytes", capacity.memory_bytes
-    yield "pyswarm_node_memory_reserved_bytes", sum(each.memory_bytes for each in reserved)
+    yield "pyswarm_node_memory_reserved_bytes", sum(reservation.memory_bytes for reservation in reserved)
     if (current := usage.ledger.current.nodes.get(node.id)) is not None:
         yield "pyswarm_node_memory_used_bytes", current.memory_bytes
         if current.disk_size_bytes:

@@ -86,7 +86,7 @@ class GroupPlanner:
         self._stray_ids = stray_ids
         self.capacity = TargetCapacity(view, targets)
         self.groups = Groups(view.services.values(), view.volumes.values())
-        self.chooser = CopyChooser(view, self._readable, is_consistent=is_consistent)
+        self.chooser = CopyChooser(view, self._readable_copies, is_consistent=is_consistent)
         self._view = view
         self._targets = targets
         self._check = check
@@ -97,8 +97,9 @@ class GroupPlanner:
         for volume in sorted(view.volumes.values(), key=lambda volume: volume.spec.name):
             self._volumes.setdefault(volume.node_id, []).append(volume)
         restores = (op for op in view.operations.values() if op.spec.kind == records.RESTORE)
+        failed_restores = (op for op in restores if op.state is OperationState.FAILED)
         #: The ids of volumes whose restore has failed, perhaps because of their node.
-        self._failed = {each for op in restores if op.state is OperationState.FAILED for each in op.spec.volumes}
+        self._failed = {failed_id for op in failed_restores for failed_id in op.spec.volumes}
         #: The volumes that have been placed so far, by the ID of their new node.
         self._placed: dict[str, list[Volume]] = {}
 
@@ -124,12 +125,11 @@ class GroupPlanner:
         found: list[Group] = []
         seen: set[str] = set()
         for volume in self._volumes.get(node_id, ()):
-            if volume.id not in seen and (
-                (group := self.groups.of_volume(volume)).slots
-                or self._has_copy(volume)
-                or volume.settings.is_cache
-            ):
-                seen |= {each.id for each in group.volumes}
+            if volume.id in seen:
+                continue
+            group = self.groups.of_volume(volume)
+            if group.slots or self._has_copy(volume) or volume.settings.is_cache:
+                seen |= {member.id for member in group.volumes}
                 found.append(group)
         return found
 
@@ -144,7 +144,7 @@ class GroupPlanner:
         """Returns the copy from which the volume would continue, followed by its older copies that can be read."""
         return self.chooser.copies(volume)
 
-    def _readable(self, volume: Volume) -> list[RecoveryCopy]:
+    def _readable_copies(self, volume: Volume) -> list[RecoveryCopy]:
         return [
             copy
             for copy in copies_of(self._view, volume, self._backups.get(volume.uid, ()))
@@ -170,14 +170,20 @@ class GroupPlanner:
         """
         lost = self.lost_of(group)
         # A standby can only be promoted where it is, and a restore that has begun has its node.
-        fixed = (self._receiver(volume) or self._standby_node(volume) for volume in lost)
-        only = next(filter(None, fixed), "")
-        usable = {v.id: [c for c in self.copies(v) if c.backup or c.node_id == only] for v in lost}
-        used = {key: copies[0] for key, copies in usable.items() if copies}
-        volumes = tuple(self._volume_plan(volume, only, used, seen_at) for volume in lost)
+        fixed = (self._receiving_node_id(volume) or self._standby_node_id(volume) for volume in lost)
+        required_id = next(filter(None, fixed), "")
+        used: Copies = {}
+        for volume in lost:
+            if usable := [copy for copy in self.copies(volume) if copy.backup or copy.node_id == required_id]:
+                used[volume.id] = usable[0]
+        volumes = tuple(self._volume_plan(volume, required_id, used, seen_at) for volume in lost)
         service_ids = tuple(group.services)
         uncopied = [volume for volume, planned in zip(lost, volumes, strict=True) if not planned.source]
-        target = self._no_copy(uncopied[0], group, only) if uncopied else self.target(group, lost, only=only)
+        target = (
+            self._no_copy_obstacle(uncopied[0], group, required_id)
+            if uncopied
+            else self.target(group, lost, only=required_id)
+        )
         if isinstance(target, LossObstacle):
             return GroupPlan(volumes=volumes, service_ids=service_ids, problem=target)
         self.take(group, lost, target)
@@ -186,30 +192,31 @@ class GroupPlanner:
             service_ids=service_ids,
             node_id=target.id,
             hostname=target.description.hostname,
-            is_automatic=all(each.is_current for each in volumes) and self._fails_over(group),
+            is_automatic=all(planned.is_current for planned in volumes) and self._fails_over_by_itself(group),
         )
 
-    def _fails_over(self, group: Group) -> bool:
+    def _fails_over_by_itself(self, group: Group) -> bool:
         """Returns whether the leader would promote the group's current standbys without a command."""
-        is_held = any(status_of(each).condition is Condition.PRIMARY_CONNECTED for each in group.volumes)
+        is_held = any(status_of(volume).condition is Condition.PRIMARY_CONNECTED for volume in group.volumes)
         return not is_held and not failover_obstacle(self._view, group)
 
-    def _replacing(self, volume: Volume) -> Operation | None:
+    def _replacing_operation(self, volume: Volume) -> Operation | None:
         """Returns the restore or failover that is replacing the volume, or None if there is none."""
         op = running_on(self._view, volume.id)
         return op if op is not None and op.spec.kind in (records.RESTORE, failover.KIND) else None
 
-    def _receiver(self, volume: Volume) -> str:
+    def _receiving_node_id(self, volume: Volume) -> str:
         """Returns the ID of the node on which a running restore or failover is replacing the volume, or an empty
         string if there is no such node.
         """
-        if (op := self._replacing(volume)) is None:
+        if (op := self._replacing_operation(volume)) is None:
             return ""
         return next(
-            (each for each in self._present_ids if volume_id(each, volume.spec.name) in op.spec.volumes), ""
+            (node_id for node_id in self._present_ids if volume_id(node_id, volume.spec.name) in op.spec.volumes),
+            "",
         )
 
-    def _standby_node(self, volume: Volume) -> str:
+    def _standby_node_id(self, volume: Volume) -> str:
         """Returns the ID of the node with the standby or newer copy from which the volume would continue. Returns
         an empty string if the volume would continue from a backup, or has no copy.
         """
@@ -219,7 +226,7 @@ class GroupPlanner:
         return copies[0].node_id if copies and copies[0].backup is None else ""
 
     def _volume_plan(self, volume: Volume, node_id: str, used: Copies, seen_at: datetime) -> VolumePlan:
-        name, op = volume.spec.name, self._replacing(volume)
+        name, op = volume.spec.name, self._replacing_operation(volume)
         operation_id = op.id if op is not None else ""
         if volume.settings.is_cache and op is None:
             return VolumePlan(volume_id=volume.id, name=name, source="cache")
@@ -253,7 +260,7 @@ class GroupPlanner:
                 return node.description.hostname
         return ""
 
-    def _no_copy(self, volume: Volume, group: Group, target_id: str) -> LossObstacle:
+    def _no_copy_obstacle(self, volume: Volume, group: Group, target_id: str) -> LossObstacle:
         """Returns the obstacle for a volume that has no usable copy, with a remedy that depends on whether its
         host is already gone.
         """
@@ -285,7 +292,11 @@ class GroupPlanner:
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
         remedy = f"make one with {quoted_command('pyswarm volume backup', ref)}"
-        if is_path(name) and volume.unprotected is Obstacle.TOO_LARGE and (target := _target_of(name, group)):
+        if (
+            is_path(name)
+            and volume.unprotected is Obstacle.TOO_LARGE
+            and (target := _mount_target_of(name, group))
+        ):
             remedy += f", or give it a schedule with the label {path_label(target, _DAILY)}"
         if may_be_cache(volume, group):
             remedy += f", or let a failover {discard}"
@@ -308,29 +319,9 @@ class GroupPlanner:
                 cause=f"its volumes and their standbys are on {hosts}",
                 remedy="move them to one host with 'pyswarm volume move'",
             )
-        hostname = hostname_of(self._view, lost[0])
-        # After ``compose down`` there is no group, but the next ``up`` needs a slot's volumes on one node.
-        slots = {(claim.service_name, claim.slot) for claim in lost[0].claims}
-        preferred = {
-            node_id
-            for node_id, volumes in self._placed.items()
-            if any((claim.service_name, claim.slot) in slots for volume in volumes for claim in volume.claims)
-        }
-        candidates = sorted(
-            (node for node in self._targets if node.id in (required or self._present_ids)),
-            key=lambda node: (
-                # Drained hosts come last, because their refusal tells least about what is in the way.
-                node.spec.availability is not NodeAvailability.ACTIVE,
-                any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
-                node.id not in preferred,
-                node.description.hostname != hostname,
-                len(self._volumes.get(node.id, ())) + len(self._placed.get(node.id, ())),
-                node.description.hostname,
-            ),
-        )
         refusals: list[LossObstacle] = []
         full: list[tuple[Node, str]] = []
-        for node in candidates:
+        for node in self._ranked_targets(lost, required or self._present_ids):
             if (refusal := self._refusal(node, group, lost)) is not None:
                 refusals.append(refusal)
             elif obstacle := self.capacity.obstacle(group, node.id):
@@ -351,6 +342,28 @@ class GroupPlanner:
             )
         return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
 
+    def _ranked_targets(self, lost: Sequence[Volume], allowed_ids: Set[str]) -> list[Node]:
+        """Returns the allowed target nodes in the order in which they are tried for the ``lost`` volumes."""
+        hostname = hostname_of(self._view, lost[0])
+        # After ``compose down`` there is no group, but the next ``up`` needs a slot's volumes on one node.
+        slots = {(claim.service_name, claim.slot) for claim in lost[0].claims}
+        preferred = set()
+        for node_id, volumes in self._placed.items():
+            if any((claim.service_name, claim.slot) in slots for volume in volumes for claim in volume.claims):
+                preferred.add(node_id)
+        return sorted(
+            (node for node in self._targets if node.id in allowed_ids),
+            key=lambda node: (
+                # Drained hosts come last, because their refusal tells least about what is in the way.
+                node.spec.availability is not NodeAvailability.ACTIVE,
+                any(volume_id(node.id, volume.spec.name) in self._failed for volume in lost),
+                node.id not in preferred,
+                node.description.hostname != hostname,
+                len(self._volumes.get(node.id, ())) + len(self._placed.get(node.id, ())),
+                node.description.hostname,
+            ),
+        )
+
     def take(self, group: Group, lost: Sequence[Volume], node: Node) -> None:
         """Records that a group's lost volumes go to a node, and reserves room there for the group's tasks."""
         self.capacity.take(group, node.id)
@@ -368,7 +381,7 @@ class GroupPlanner:
                 cause=f"{hostname} takes no new tasks",
                 remedy=f"run {activate}",
             )
-        waiting = [volume for volume in lost if self._replacing(volume) is None]
+        waiting = [volume for volume in lost if self._replacing_operation(volume) is None]
         try:
             require_upgraded(node)
             require_paths(self._view, node, (volume.spec.name for volume in waiting))
@@ -387,12 +400,12 @@ class GroupPlanner:
                     cause=f"{hostname} still has outdated data in volume {name}",
                     remedy=f"wait until that is renamed to {name}-unsent, or add a node",
                 )
-            if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node(volume):
+            if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node_id(volume):
                 cause = f"{hostname} has a standby of volume {volume.spec.name} that cannot be used"
                 return LossObstacle(cause=cause, remedy="add a node")
             if self._is_taken(node, volume) or self._has_stray(node, volume):
                 return self._name_in_use(node, volume.spec.name)
-            if self._standby_node(volume) and (cause := why_left_behind(self._view, volume)):
+            if self._standby_node_id(volume) and (cause := why_left_behind(self._view, volume)):
                 return LossObstacle(cause=cause, remedy="remove its mount")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
 
@@ -404,7 +417,7 @@ class GroupPlanner:
         size_bytes = room_for(self._newest_backup(volume), has_other_places=True)
         for other in (*waiting, *self._placed.get(node.id, ())):
             # The free space that the node reports already lacks what a running restore has written.
-            is_still_to_come = other.id != volume.id and self._replacing(other) is None
+            is_still_to_come = other.id != volume.id and self._replacing_operation(other) is None
             if is_still_to_come and self._disk_on(node, other) == self._disk_on(node, volume):
                 size_bytes += room_for(self._newest_backup(other))
         refusal = why_not_restorable(self._view, node, path, self._path_infos, size_bytes=size_bytes)
@@ -438,7 +451,7 @@ class GroupPlanner:
         name = volume.spec.name
         if volume_id(node.id, name) not in self._stray_ids or volume.replication.newer_node_id == node.id:
             return False
-        is_restored = not volume.settings.is_cache and self._standby_node(volume) != node.id
+        is_restored = not volume.settings.is_cache and self._standby_node_id(volume) != node.id
         return not (is_restored and given_up_on(self._view, node.id, name))
 
     def _name_in_use(self, node: Node, name: str) -> LossObstacle:
@@ -446,7 +459,7 @@ class GroupPlanner:
         deletes a volume.
         """
         hostname, other = node.description.hostname, self._view.volumes.get(volume_id(node.id, name))
-        is_placed = any(each.spec.name == name for each in self._placed.get(node.id, ()))
+        is_placed = any(volume.spec.name == name for volume in self._placed.get(node.id, ()))
         if is_placed or (other is not None and (other.claims or other.restore is RestoreState.RUNNING)):
             return LossObstacle(cause=f"{hostname} has a volume {name} already", remedy="add a node")
         ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
@@ -469,7 +482,8 @@ class GroupPlanner:
                 new[volume.settings.file_system] += volume.settings.size_bytes
         if space is None or not new:
             return None
-        for file_system in sorted(new.keys() - set(space.file_systems)):
+        if unsupported := new.keys() - set(space.file_systems):
+            file_system = min(unsupported)
             return LossObstacle(
                 cause=f"{hostname} cannot make {file_system} volumes",
                 remedy=f"install {FILE_SYSTEM_PACKAGES[file_system]} there",
@@ -482,7 +496,7 @@ class GroupPlanner:
         return None
 
 
-def _target_of(path: str, group: Group) -> str:
+def _mount_target_of(path: str, group: Group) -> str:
     """Returns the path in the container at which one of the group's services mounts a host path, or an empty
     string if no service does.
     """
@@ -491,7 +505,7 @@ def _target_of(path: str, group: Group) -> str:
 
 
 def _cache_label(name: str, group: Group) -> str:
-    return path_label(_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
+    return path_label(_mount_target_of(name, group) or "TARGET", CACHE) if is_path(name) else "pyswarm.cache"
 
 
 def _loss_s(copy: RecoveryCopy, seen_at: datetime) -> int:

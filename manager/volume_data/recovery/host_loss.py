@@ -73,7 +73,9 @@ def bind_sources(service: Service) -> list[str]:
     moves as volumes, or that the engine creates, are left out.
     """
     return [
-        m.source for m in unrecorded_binds(service) if not (m.bind_options and m.bind_options.create_mountpoint)
+        mount.source
+        for mount in unrecorded_binds(service)
+        if not (mount.bind_options and mount.bind_options.create_mountpoint)
     ]
 
 
@@ -87,7 +89,11 @@ def devices(service: Service) -> list[str]:
         *options.device_write_iops,
     )
     # A privileged container has all devices, and the engine skips those that keep their path.
-    mapped = (d for d in options.devices if not options.privileged or d.path_in_container != d.path_on_host)
+    mapped = (
+        device
+        for device in options.devices
+        if not options.privileged or device.path_in_container != device.path_on_host
+    )
     return [*(device.path_on_host for device in mapped), *(rate.path for rate in rates)]
 
 
@@ -112,7 +118,7 @@ class LossPlanner:
             view,
             list(self._nodes.values()),
             facts.stray_ids,
-            self._unfit_for_group,
+            self._why_unfit_for_group,
             is_consistent=is_consistent,
             path_infos=facts.path_infos,
         )
@@ -123,7 +129,9 @@ class LossPlanner:
         #: stack count, as users who are limited to a stack must not learn of other stacks.
         self._dependents: dict[tuple[str, str], list[str]] = {}
         for service in view.services.values():
-            for dependency in service.spec.pyswarm.depends_on if service.stopped is None else ():
+            if service.stopped is not None:
+                continue
+            for dependency in service.spec.pyswarm.depends_on:
                 if dependency.condition != "completed":
                     key = (service.spec.labels.get(STACK_LABEL, ""), dependency.service)
                     self._dependents.setdefault(key, []).append(service.spec.name)
@@ -133,30 +141,37 @@ class LossPlanner:
         and domains. The node may also have been removed while it had volumes.
         """
         self._lost_id, node = node_id, self._nodes.get(node_id)
-        quorum = self._quorum()
+        quorum = self._quorum_obstacle()
         with self._planner.without(node_id):
-            groups = list(filter(self._moves, self._planner.groups_on(node_id)))
+            groups = list(filter(self._must_move, self._planner.groups_on(node_id)))
             labelled = labelled_groups(self._view, self._planner.groups, node_id)
             held = [group for group in labelled if is_held_on(self._view, group, node_id)]
-            stateless = self._stateless({slot for group in (*groups, *held) for slot in group.slots})
+            stateless = self._stateless_plans({slot for group in (*groups, *held) for slot in group.slots})
             # A group with a standby has one node to go to, so others must not take its room.
-            groups.sort(key=lambda group: not any(v.replication.any_standby_id for v in group.volumes))
+            groups.sort(key=lambda group: not any(volume.replication.any_standby_id for volume in group.volumes))
             planned = [self._planner.plan(group, self._seen_at(node, group)) for group in groups]
             for group in held:
                 planned.append(self._plan_port_host(group, groups, planned))
                 groups.append(group)
-        services = {each.service_id: each for each in (*stateless, *self._stateful(groups, planned))}
+        services = {
+            service.service_id: service for service in (*stateless, *self._stateful_plans(groups, planned))
+        }
         if quorum is not None:
-            services = {key: self._without_quorum(each, quorum) for key, each in services.items()}
-        outcomes = {each.name: each.outcome for each in services.values()}
-        noted = (replace(each, notes=tuple(self._notes(each, outcomes))) for each in services.values())
-        removed = (v.removed_node for group in groups for v in group.volumes if v.node_id == node_id)
+            services = {key: self._without_quorum(service, quorum) for key, service in services.items()}
+        outcomes = {service.name: service.outcome for service in services.values()}
+        noted = (replace(service, notes=tuple(self._notes(service, outcomes))) for service in services.values())
+        removed = (
+            volume.removed_node for group in groups for volume in group.volumes if volume.node_id == node_id
+        )
         return HostLossPlan(
             node_id=node_id,
-            hostname=next((each.hostname for each in removed if each), self._view.nodes.display_name(node_id)),
+            hostname=next(
+                (removed_node.hostname for removed_node in removed if removed_node),
+                self._view.nodes.display_name(node_id),
+            ),
             is_down=is_gone(self._view, node_id),
             quorum=quorum,
-            services=tuple(sorted(noted, key=lambda each: each.name)),
+            services=tuple(sorted(noted, key=lambda service: service.name)),
             groups=tuple(planned),
             domains=tuple(sorted(name for name, host in self._facts.domain_hosts.items() if host == node_id)),
             needs_upgrade=self._facts.needs_upgrade,
@@ -168,13 +183,13 @@ class LossPlanner:
         """
         placed = [(other, plan.node_id) for other, plan in zip(others, plans, strict=True)]
         capacity, service_ids = self._planner.capacity, tuple(group.services)
-        target = new_port_host(self._view, group, self._lost_id, capacity, placed, self._unfit_for_group)
+        target = new_port_host(self._view, group, self._lost_id, capacity, placed, self._why_unfit_for_group)
         if isinstance(target, LossObstacle):
             return GroupPlan(service_ids=service_ids, problem=target)
         capacity.take(group, target.id)
         return GroupPlan(service_ids=service_ids, node_id=target.id, hostname=target.description.hostname)
 
-    def _moves(self, group: Group) -> bool:
+    def _must_move(self, group: Group) -> bool:
         """Returns whether a failover has to move the group.
 
         Global services and services with ``--volume-placement free`` do not take their data along, and no service
@@ -182,7 +197,7 @@ class LossPlanner:
         """
         if all(map(is_unsent, group.volumes)):
             return False
-        return bool(group.slots) or not any(list(left_behind(self._view, each)) for each in group.volumes)
+        return bool(group.slots) or not any(list(left_behind(self._view, volume)) for volume in group.volumes)
 
     def _seen_at(self, node: Node | None, group: Group) -> datetime:
         """Returns when the lost node was last known to run, which is now for a node that is up."""
@@ -191,10 +206,12 @@ class LossPlanner:
         removed = group.volumes[0].removed_node
         return removed.last_seen_at if removed is not None else self._now
 
-    def _quorum(self) -> LossObstacle | None:
+    def _quorum_obstacle(self) -> LossObstacle | None:
         """Returns the obstacle if the loss of the node would cost the managers' quorum, and None otherwise."""
         managers = {node.id: node for node in self._view.nodes.managers()}
-        away = {each for each in managers if each in self._facts.unreachable or is_gone(self._view, each)}
+        away = {
+            node_id for node_id in managers if node_id in self._facts.unreachable or is_gone(self._view, node_id)
+        }
         left = len(managers.keys() - away - {self._lost_id})
         if self._lost_id not in managers.keys() - away or left > len(managers) // 2:
             return None
@@ -206,7 +223,7 @@ class LossPlanner:
         if away:
             return LossObstacle(
                 cause=cause,
-                remedy=f"bring back {abridged(sorted(self._view.nodes.display_name(each) for each in away))}",
+                remedy=f"bring back {abridged(sorted(map(self._view.nodes.display_name, away)))}",
             )
         needed = 3 - len(managers)
         workers = sorted(
@@ -226,13 +243,17 @@ class LossPlanner:
         """
         if plan.outcome is LossOutcome.BLOCKED:
             return plan
-        goes_on = plan.outcome is LossOutcome.CONTINUES and not plan.volumes and self._elsewhere(plan.service_id)
+        goes_on = (
+            plan.outcome is LossOutcome.CONTINUES
+            and not plan.volumes
+            and self._other_serving_nodes(plan.service_id)
+        )
         problem = LossObstacle(cause="the swarm would have no quorum", remedy=quorum.remedy)
         return replace(
             plan, outcome=plan.outcome if goes_on else LossOutcome.BLOCKED, hostnames=(), problem=problem
         )
 
-    def _elsewhere(self, service_id: str) -> list[str]:
+    def _other_serving_nodes(self, service_id: str) -> list[str]:
         """Returns the node ID of each serving task of the service on a node that would remain."""
         tasks = (task for task in self._view.tasks.by_service(service_id) if task.is_serving)
         return [task.node_id for task in tasks if self._remains(task.node_id)]
@@ -240,7 +261,7 @@ class LossPlanner:
     def _remains(self, node_id: str) -> bool:
         return node_id != self._lost_id and not is_gone(self._view, node_id)
 
-    def _stateless(self, with_data: set[tuple[str, int]]) -> list[ServicePlan]:
+    def _stateless_plans(self, with_data: set[tuple[str, int]]) -> list[ServicePlan]:
         """Returns the plans for the services whose tasks would leave the lost host without taking data along. The
         slots in ``with_data`` are left out.
         """
@@ -254,7 +275,7 @@ class LossPlanner:
         waiting: list[Task] = []
         for service_id, slot in sorted(slots - with_data):
             service = self._view.services.find(service_id)
-            wanted = self._wanted(service_id, slot)
+            wanted = self._wanted_tasks(service_id, slot)
             if service.spec.mode.is_global:
                 if service.stopped is None and not service.spec.mode.is_job:
                     placements[service_id] = []
@@ -265,27 +286,31 @@ class LossPlanner:
                 waiting.append(next_task(service, slot))
         for placement in self._planner.capacity.schedule(waiting, self._planner.groups, self._now.timestamp()):
             placements.setdefault(placement.task.service_id, []).append(placement)
-        return [self._moved(self._view.services.find(key), each) for key, each in placements.items()]
+        return [
+            self._rescheduled_plan(self._view.services.find(key), placed) for key, placed in placements.items()
+        ]
 
-    def _wanted(self, service_id: str, slot: int) -> list[Task]:
+    def _wanted_tasks(self, service_id: str, slot: int) -> list[Task]:
         """Returns the slot's tasks that should run and have not completed. Only such a task is replaced when its
         host is lost, and that happens whatever the restart policy says.
         """
         tasks = self._view.tasks.by_slot(service_id, slot)
         return [task for task in tasks if task.is_wanted and task.status.state is not TaskState.COMPLETE]
 
-    def _moved(self, service: Service, placements: Sequence[TaskPlacement]) -> ServicePlan:
+    def _rescheduled_plan(self, service: Service, placements: Sequence[TaskPlacement]) -> ServicePlan:
         """Returns the plan for a service without data to move, from the scheduler's placements of its lost
         tasks.
         """
         targets = [self._target(service, placement) for placement in placements]
-        node_ids = [each for each in targets if isinstance(each, str)]
-        problem = next((each for each in targets if isinstance(each, LossObstacle)), None)
+        node_ids = [target for target in targets if isinstance(target, str)]
+        problem = next((target for target in targets if isinstance(target, LossObstacle)), None)
         hosts = node_ids or (
-            self._tried_on(service) if service.spec.mode.is_global else self._elsewhere(service.id)
+            self._other_accepting_nodes(service)
+            if service.spec.mode.is_global
+            else self._other_serving_nodes(service.id)
         )
         if not hosts and problem is None:
-            problem = self._nowhere(service)
+            problem = self._no_other_task_obstacle(service)
         return ServicePlan(
             service_id=service.id,
             name=service.spec.name,
@@ -294,34 +319,38 @@ class LossPlanner:
             problem=problem,
         )
 
-    def _tried_on(self, service: Service) -> list[str]:
+    def _other_accepting_nodes(self, service: Service) -> list[str]:
         """Returns the IDs of the remaining nodes that have accepted a task of the service. The task need not run,
         as it may fail there for as long as its database is down.
         """
         tasks = (task for task in self._view.tasks.by_service(service.id) if task.is_wanted)
-        return [t.node_id for t in tasks if self._remains(t.node_id) and (t.is_placed or not t.status.err)]
+        return [
+            task.node_id
+            for task in tasks
+            if self._remains(task.node_id) and (task.is_placed or not task.status.err)
+        ]
 
-    def _nowhere(self, service: Service) -> LossObstacle:
+    def _no_other_task_obstacle(self, service: Service) -> LossObstacle:
         tasks = (task for task in self._view.tasks.by_service(service.id) if self._remains(task.node_id))
         if any(task.stop_reason.startswith(NOT_RESTARTED) for task in tasks):
             restart = quoted_command("pyswarm service update --force", service.spec.name)
             return LossObstacle(cause="its tasks on other hosts have ended", remedy=f"start them with {restart}")
-        return self._no_host(service, "it runs on no other host")
+        return self._no_host_obstacle(service, "it runs on no other host")
 
     def _target(self, service: Service, placement: TaskPlacement) -> str | LossObstacle:
         """Returns the ID of the node on which a lost task would end up running, or the obstacle if it would run
         nowhere.
         """
         if not placement.node_id:
-            return self._no_host(service, placement.err)
-        if (problem := self._unfit(service, placement.node_id)) is None:
+            return self._no_host_obstacle(service, placement.err)
+        if (problem := self._why_unfit(service, placement.node_id)) is None:
             return placement.node_id
         # A task that keeps failing on a node is tried on the others, if it is restarted at all.
         others = self._nodes if service.spec.task_template.restart_policy.condition != "none" else ()
-        able = (each for each in others if self._unfit(service, each) is None)
-        return next((each for each in able if self._planner.capacity.fits(placement.task, each)), problem)
+        able = (node_id for node_id in others if self._why_unfit(service, node_id) is None)
+        return next((node_id for node_id in able if self._planner.capacity.fits(placement.task, node_id)), problem)
 
-    def _no_host(self, service: Service, cause: str) -> LossObstacle:
+    def _no_host_obstacle(self, service: Service, cause: str) -> LossObstacle:
         """Returns the obstacle for a service that no other host would run, with the most specific cause and remedy
         that can be found.
         """
@@ -347,28 +376,30 @@ class LossPlanner:
             cause="no other host meets its constraints", remedy="change them, or label another host"
         )
 
-    def _unfit(self, service: Service, node_id: str) -> LossObstacle | None:
+    def _why_unfit(self, service: Service, node_id: str) -> LossObstacle | None:
         """Returns why the service's task would fail on a node that the scheduler accepts: its image is lost, or
         the node lacks a path or device. Returns None if the task would start.
         """
-        if self._loses_image(service) and not self._is_stored(service):
+        if self._loses_image(service) and not self._is_image_stored(service):
             image = service.spec.image
             remedy = f"run {quoted_command('pyswarm image push', image)}"
             if is_gone(self._view, self._lost_id):
                 remedy = "build it again, as 'pyswarm compose up' does"
             return LossObstacle(cause=f"no registry and no other host has its image {image}", remedy=remedy)
         missing = self._facts.missing_paths.get(node_id, ())
-        for path in (path for path in bind_sources(service) if path in missing):
+        path = next((source for source in bind_sources(service) if source in missing), None)
+        if path is not None:
             cause = f"{self._view.nodes.display_name(node_id)} lacks {path}"
             return LossObstacle(
                 cause=cause, remedy=f"create it there, or {inclusion(service, path) or 'use a named volume'}"
             )
-        for path in (path for path in devices(service) if path in missing):
+        path = next((device for device in devices(service) if device in missing), None)
+        if path is not None:
             cause = f"{self._view.nodes.display_name(node_id)} lacks the device {path}"
             return LossObstacle(cause=cause, remedy="attach it there, or remove it from the service")
         return None
 
-    def _is_stored(self, service: Service) -> bool:
+    def _is_image_stored(self, service: Service) -> bool:
         """Returns whether the plan may count on an S3 store for the service's image.
 
         While the host is up, the image must have been seen in a store. After the host is lost, any store counts,
@@ -387,14 +418,14 @@ class LossPlanner:
         found = self._holders.get(service.spec.pyswarm.image_key) if is_local(service.spec) else None
         return found is not None and not any(map(self._remains, found))
 
-    def _unfit_for_group(self, group: Group, node: Node) -> LossObstacle | None:
+    def _why_unfit_for_group(self, group: Group, node: Node) -> LossObstacle | None:
         services = (service for service in group.services.values() if not self._is_idle(group, service))
-        return next(filter(None, (self._unfit(service, node.id) for service in services)), None)
+        return next(filter(None, (self._why_unfit(service, node.id) for service in services)), None)
 
     def _is_idle(self, group: Group, service: Service) -> bool:
-        return not any(self._wanted(*slot) for slot in group.slots if slot.service_id == service.id)
+        return not any(self._wanted_tasks(*slot) for slot in group.slots if slot.service_id == service.id)
 
-    def _stateful(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
+    def _stateful_plans(self, groups: Sequence[Group], planned: Sequence[GroupPlan]) -> Iterator[ServicePlan]:
         """Yields a plan for each service of the groups, derived from the groups' plans. A service with a volume
         for each slot is in several groups.
         """
@@ -437,16 +468,15 @@ class LossPlanner:
             if service.spec.mode.is_job:
                 yield "its unfinished tasks start again"
             awaited = [
-                d.service
-                for d in service.spec.pyswarm.depends_on
-                if outcomes.get(d.service) is LossOutcome.FAILOVER
+                dependency.service
+                for dependency in service.spec.pyswarm.depends_on
+                if outcomes.get(dependency.service) is LossOutcome.FAILOVER
             ]
             if awaited and (template.restart_policy.condition == "none" or template.restart_policy.max_attempts):
                 yield f"it starts before {abridged(awaited)} is back, and its restart policy may give up meanwhile"
         if not service.spec.mode.is_global:
-            if written := [
-                m.source for m in unrecorded_binds(service) if not m.read_only and may_hold_data(m.source)
-            ]:
+            writable = (mount.source for mount in unrecorded_binds(service) if not mount.read_only)
+            if written := list(filter(may_hold_data, writable)):
                 yield f"the files in {abridged(written)} stay behind"
             yield from _port_notes(service, self._view.nodes.display_name(self._lost_id))
 

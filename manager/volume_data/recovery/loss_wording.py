@@ -22,6 +22,8 @@ from pyswarm.manager.consensus.state import View
 from pyswarm.manager.volume_data.recovery.node_failover import token_of
 
 _MAX_NAMED = 5
+#: Each unit of time with its seconds, and the number of units from which the next larger unit is used.
+_TIME_UNITS = (("second", 1, 120), ("minute", 60, 120), ("hour", 3600, 48), ("day", 86400, math.inf))
 _OTHER_STACK = LossObstacle(cause="it shares a volume with another stack", remedy="ask an admin")
 
 
@@ -48,31 +50,33 @@ def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
     """
     groups, shared = [], set[str]()
     for group in plan.groups:
-        own = tuple(each for each in group.service_ids if each in view.services)
-        volumes = tuple(each for each in group.volumes if each.volume_id in view.volumes)
+        own = tuple(service_id for service_id in group.service_ids if service_id in view.services)
+        volumes = tuple(volume for volume in group.volumes if volume.volume_id in view.volumes)
         if group.problem is not None and (own, volumes) != (group.service_ids, group.volumes):
             group = replace(group, problem=_OTHER_STACK)
             shared.update(own)
         if own or volumes:
             groups.append(replace(group, service_ids=own, volumes=volumes))
     names = {volume.name for group in groups for volume in group.volumes}
-    services = (
-        replace(
-            each,
-            volumes=tuple(name for name in each.volumes if name in names),
-            problem=_OTHER_STACK if each.service_id in shared else each.problem,
-        )
-        for each in plan.services
-        if each.service_id in view.services
-    )
-    served = {d.name for each in view.services.values() for d in each.endpoint.domains} if plan.domains else ()
-    domains = tuple(name for name in plan.domains if name in served)
-    return replace(plan, services=tuple(services), groups=tuple(groups), domains=domains)
+    services = []
+    for service in plan.services:
+        if service.service_id in view.services:
+            volume_names = tuple(name for name in service.volumes if name in names)
+            problem = _OTHER_STACK if service.service_id in shared else service.problem
+            services.append(replace(service, volumes=volume_names, problem=problem))
+    return replace(plan, services=tuple(services), groups=tuple(groups), domains=_visible_domains(plan, view))
+
+
+def _visible_domains(plan: HostLossPlan, view: View) -> tuple[str, ...]:
+    if not plan.domains:
+        return ()
+    served = {domain.name for service in view.services.values() for domain in service.endpoint.domains}
+    return tuple(name for name in plan.domains if name in served)
 
 
 def described(view: View, plan: HostLossPlan) -> HostLossPlan:
     """Returns the plan with its ``summary``, its ``token`` and the ``text`` of each service filled in."""
-    services = tuple(replace(each, text=_service_text(plan, each)) for each in plan.services)
+    services = tuple(replace(service, text=_service_text(plan, service)) for service in plan.services)
     return replace(plan, services=services, summary=_host_summary(view, plan), token=token_of(plan))
 
 
@@ -81,19 +85,12 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
     or why it cannot continue.
     """
     problem, hosts = service.problem, abridged(service.hostnames, _MAX_NAMED)
+    groups = [group for group in plan.groups if service.service_id in group.service_ids]
     if service.outcome is LossOutcome.FAILOVER and not service.volumes:
         text = f"{'is stopped, and next starts' if service.is_idle else 'continues'} on {hosts} after a failover"
     elif service.outcome is LossOutcome.FAILOVER:
-        volumes = [
-            each for group in plan.groups if service.service_id in group.service_ids for each in group.volumes
-        ]
         text = f"{'is stopped; its data moves to' if service.is_idle else 'continues on'} {hosts}"
-        if copied := [volume for volume in volumes if not volume.is_cache]:
-            sources = " and ".join(f"a {each}" for each in sorted({volume.source for volume in copied}))
-            losses = abridged([_loss(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
-            text += f" from {sources}, {f'and loses up to {losses}' if losses else 'with every write'}"
-        if caches := _caches(volumes):
-            text += f"{';' if copied else ', and'} starts with an empty {caches}"
+        text += _data_phrase([volume for group in groups for volume in group.volumes])
     elif problem is None and service.volumes:
         what = "is stopped; its data moves to" if service.is_idle else "continues on"
         text = f"{what} {hosts} by itself, with every write"
@@ -102,69 +99,84 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
     else:
         what = "cannot continue" if service.outcome is LossOutcome.BLOCKED else "continues with fewer tasks"
         text = f"{what}: {_explained(problem)}"
-    groups = [group for group in plan.groups if service.service_id in group.service_ids]
-    return "; ".join((text, *_moments(groups), *_newer_copies(groups), *service.notes))
+    return "; ".join((text, *_mixed_copy_phrases(groups), *_newer_copy_phrases(groups), *service.notes))
 
 
-def _caches(volumes: Iterable[VolumePlan]) -> str:
+def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
+    """Returns the end of a service's text in a failover: from which copies its volumes continue, which writes are
+    lost, and which caches start empty."""
+    text = ""
+    if copied := [volume for volume in volumes if not volume.is_cache]:
+        sources = " and ".join(f"a {source}" for source in sorted({volume.source for volume in copied}))
+        losses = abridged([_lost_writes(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
+        text += f" from {sources}, {f'and loses up to {losses}' if losses else 'with every write'}"
+    if caches := _cache_names(volumes):
+        text += f"{';' if copied else ', and'} starts with an empty {caches}"
+    return text
+
+
+def _continuing_volumes(groups: Iterable[GroupPlan]) -> list[VolumePlan]:
+    """Returns the volumes of the groups that can continue on another host."""
+    return [volume for group in groups if group.problem is None for volume in group.volumes]
+
+
+def _cache_names(volumes: Iterable[VolumePlan]) -> str:
     return abridged([volume.name for volume in volumes if volume.is_cache], _MAX_NAMED)
 
 
-def _moments(groups: Iterable[GroupPlan]) -> list[str]:
+def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
     """Returns phrases that name the volumes whose copies are from different moments, and say what ``--consistent``
     would lose instead. Returns an empty list if all copies fit together.
     """
-    volumes = [each for group in groups if group.problem is None for each in group.volumes]
-    if not (mixed := abridged([each.name for each in volumes if each.is_mixed], _MAX_NAMED)):
+    volumes = _continuing_volumes(groups)
+    if not (mixed := abridged([volume.name for volume in volumes if volume.is_mixed], _MAX_NAMED)):
         return []
     text = f"the copies of {mixed} are of different moments, from which a database may not start"
     others = [
-        replace(v, loss_s=v.consistent_loss_s, is_in_doubt=False)
-        for v in volumes
-        if v.consistent_loss_s is not None
+        replace(volume, loss_s=volume.consistent_loss_s, is_in_doubt=False)
+        for volume in volumes
+        if volume.consistent_loss_s is not None
     ]
-    if (oldest := max(others, key=lambda each: each.loss_s, default=None)) is None:
+    if (oldest := max(others, key=lambda volume: volume.loss_s, default=None)) is None:
         return [text]
-    return [text, f"with --consistent a failover uses copies of one moment, and loses up to {_loss(oldest)}"]
+    return [
+        text,
+        f"with --consistent a failover uses copies of one moment, and loses up to {_lost_writes(oldest)}",
+    ]
 
 
-def _mixed(plans: Sequence[HostLossPlan]) -> str:
+def _mixed_copy_sentence(plans: Sequence[HostLossPlan]) -> str:
     """Returns a sentence, with a leading space, about the copies in these plans that are from different moments.
     Returns an empty string if there are none.
     """
-    text = "; ".join(_moments(group for plan in plans for group in plan.groups))
+    text = "; ".join(_mixed_copy_phrases(group for plan in plans for group in plan.groups))
     return f" {text[0].upper()}{text[1:]}." if text else ""
 
 
-def _newer_copies(groups: Iterable[GroupPlan]) -> list[str]:
+def _newer_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
     """Returns a phrase for each volume of which a host that is down has a newer copy. Waiting for that host would
     lose fewer writes.
     """
-    volumes = [each for group in groups if group.problem is None for each in group.volumes if each.newer_hostname]
-    return [f"{each.newer_hostname} is down with a newer copy of {each.name}" for each in volumes[:_MAX_NAMED]]
+    volumes = [volume for volume in _continuing_volumes(groups) if volume.newer_hostname]
+    return [
+        f"{volume.newer_hostname} is down with a newer copy of {volume.name}" for volume in volumes[:_MAX_NAMED]
+    ]
 
 
 def _explained(problem: LossObstacle) -> str:
     return "; ".join(filter(None, (problem.cause, problem.remedy)))
 
 
-def _loss(volume: VolumePlan) -> str:
+def _lost_writes(volume: VolumePlan) -> str:
     """Returns a phrase for how much of a volume's writes a failover loses, as a span of time. The time is rounded
     up, because it is promised as an upper bound.
     """
-    unit, unit_s = next(
-        (unit, unit_s)
-        for unit, unit_s, below in (
-            ("second", 1, 120),
-            ("minute", 60, 120),
-            ("hour", 3600, 48),
-            ("day", 86400, math.inf),
-        )
-        if volume.loss_s < below * unit_s
-    )
+    unit, unit_s = next((unit, unit_s) for unit, unit_s, limit in _TIME_UNITS if volume.loss_s < limit * unit_s)
     number = max(math.ceil(volume.loss_s / unit_s), 1)
+    if number > 1:
+        unit += "s"
     doubt = " (more if its standby's disk had failed)" if volume.is_in_doubt else ""
-    return f"{number} {unit}{'s' * (number > 1)} of {volume.name}{doubt}"
+    return f"{number} {unit} of {volume.name}{doubt}"
 
 
 def _if_cut_off(volume: VolumePlan) -> str:
@@ -183,20 +195,19 @@ def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
     """Returns the plan of the volume that would lose the longest span of writes, among the groups that can
     continue. Returns None if all these volumes have current standbys or are caches.
     """
-    volumes = (volume for group in groups if group.problem is None for volume in group.volumes)
-    older = (each for each in volumes if not (each.is_current or each.is_cache))
-    return max(older, key=lambda each: each.loss_s, default=None)
+    older = (volume for volume in _continuing_volumes(groups) if not (volume.is_current or volume.is_cache))
+    return max(older, key=lambda volume: volume.loss_s, default=None)
 
 
-def _with_data(plans: Sequence[HostLossPlan]) -> str:
+def _lost_writes_phrase(plans: Sequence[HostLossPlan]) -> str:
     oldest = oldest_copy(group for plan in plans for group in plan.groups)
-    return f", and with it up to {_loss(oldest)}" if oldest is not None else ""
+    return f", and with it up to {_lost_writes(oldest)}" if oldest is not None else ""
 
 
 def _at_stake(plans: Sequence[HostLossPlan]) -> str:
     """Returns a list in words of what would not continue in these plans: the quorum, services and domains."""
     quorum = ["the managers' quorum"] if any(plan.quorum for plan in plans) else []
-    names = sorted({each.name for plan in plans for each in plan.blocked})
+    names = sorted({service.name for plan in plans for service in plan.blocked})
     domains = sorted(name for plan in plans for name in plan.domains)
     return abridged([*quorum, *names, *domains], 2 * _MAX_NAMED)
 
@@ -205,10 +216,13 @@ def _shortfall(plan: HostLossPlan) -> str:
     """Returns a phrase for what would still be lacking although every service continues: services with fewer
     tasks, and volumes that stay behind. Returns an empty string if nothing would.
     """
-    fewer = [each.name for each in plan.services if each.problem is not None]
+    fewer = [service.name for service in plan.services if service.problem is not None]
     unused = [volume.name for group in plan.groups if group.problem is not None for volume in group.volumes]
-    parts = [f"{abridged(fewer, _MAX_NAMED)} would have fewer tasks"] if fewer else []
-    parts += [f"volume {abridged(unused, _MAX_NAMED)} would stay behind"] if unused else []
+    parts = []
+    if fewer:
+        parts.append(f"{abridged(fewer, _MAX_NAMED)} would have fewer tasks")
+    if unused:
+        parts.append(f"volume {abridged(unused, _MAX_NAMED)} would stay behind")
     return f", but {' and '.join(parts)}" if parts else ""
 
 
@@ -218,19 +232,27 @@ def _host_summary(view: View, plan: HostLossPlan) -> str:
         rest = advice.sentence if advice is not None else "No service waits for it"
         return f"{plan.hostname} is down. {rest}."
     if plan.is_survivable:
-        return f"Can lose {plan.hostname}{_with_data([plan])}{_shortfall(plan)}.{_mixed([plan])}"
+        cost = _lost_writes_phrase([plan]) + _shortfall(plan)
+        return f"Can lose {plan.hostname}{cost}.{_mixed_copy_sentence([plan])}"
     return f"Cannot lose {plan.hostname}: {_at_stake([plan])} would not continue."
 
 
-def _waiting(plans: Sequence[HostLossPlan]) -> str:
+def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
     """Returns a sentence that names the services that wait for data on hosts that are down, or an empty string if
     no service does.
 
     The summary must not promise anything then, as the next host to fail may have the last copy of that data.
     """
-    down = (each for plan in plans if plan.is_down for each in plan.services if not each.is_idle)
-    names = sorted({each.name for each in down if each.volumes and each.outcome is not LossOutcome.CONTINUES})
-    return f"Data of {abridged(names, _MAX_NAMED)} is on a host that is down: recover that first." if names else ""
+    names = set()
+    for plan in plans:
+        if not plan.is_down:
+            continue
+        for service in plan.services:
+            if service.volumes and not service.is_idle and service.outcome is not LossOutcome.CONTINUES:
+                names.add(service.name)
+    if not names:
+        return ""
+    return f"Data of {abridged(sorted(names), _MAX_NAMED)} is on a host that is down: recover that first."
 
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
@@ -241,13 +263,15 @@ def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
     fatal = sorted((plan for plan in up if not plan.is_survivable), key=lambda plan: plan.hostname)
     if not fatal:
         host = "host" if len(up) == len(plans) else "more host"
-        return _waiting(plans) or (f"Can lose any one {host}{_with_data(up)}.{_mixed(up)}" if up else "")
+        return _waiting_services_sentence(plans) or (
+            f"Can lose any one {host}{_lost_writes_phrase(up)}.{_mixed_copy_sentence(up)}" if up else ""
+        )
     hosts = abridged([plan.hostname for plan in fatal], _MAX_NAMED)
     is_unique = sum(plan.hostname == fatal[0].hostname for plan in plans) == 1
     dry_run = quoted_command(
         "pyswarm node failover --dry-run", fatal[0].hostname if is_unique else fatal[0].node_id
     )
-    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See {dry_run}.{_mixed(up)}"
+    return f"Cannot lose {hosts}: {_at_stake(fatal)} would not continue. See {dry_run}.{_mixed_copy_sentence(up)}"
 
 
 def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
@@ -255,37 +279,52 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     lose, and the commands. Returns None if nothing waits for the host.
     """
     ref = view.nodes.ref_of(plan.node_id)
-    rest = (
-        [f"{abridged([each.name for each in plan.blocked], _MAX_NAMED)} cannot continue"] if plan.blocked else []
-    )
-    rest += [f"{abridged(plan.domains, _MAX_NAMED)} has to resolve to another host"] if plan.domains else []
-    rest += _moments(plan.groups) + _newer_copies(plan.groups)
-    aside = f" ({'; '.join(rest)})" if rest else ""
+    caveats = "; ".join(_caveats(plan))
+    aside = f" ({caveats})" if caveats else ""
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
-        names = [each.name for each in plan.services if each.outcome is LossOutcome.FAILOVER]
-        volumes = [volume for group in movable for volume in group.volumes]
-        text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
-        if caches := _caches(volumes):
-            text += f" with an empty {caches}"
-        if sources := " and ".join(f"{each}s" for each in sorted({v.source for v in volumes if not v.is_cache})):
-            oldest = oldest_copy(movable)
-            lost = f"up to {_loss(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
-            text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
         commands = (
-            _before_upgrade(ref, movable) if plan.needs_upgrade else (command_line("pyswarm node failover", ref),)
+            _commands_before_upgrade(ref, movable)
+            if plan.needs_upgrade
+            else (command_line("pyswarm node failover", ref),)
         )
-        return Advice(text + aside, commands)
+        return Advice(_failover_phrase(plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
         dry_run = command_line("pyswarm node failover --dry-run", ref)
         return Advice(f"see what keeps its copies from being used{aside}", (dry_run,))
-    return Advice("; ".join(rest), ()) if rest else None
+    return Advice(caveats, ()) if caveats else None
+
+
+def _caveats(plan: HostLossPlan) -> list[str]:
+    """Returns phrases for what a failover does not solve or makes worse: blocked services, domains that point only
+    to the host, copies from different moments, and newer copies that are out of reach."""
+    caveats = []
+    if plan.blocked:
+        caveats.append(f"{abridged([service.name for service in plan.blocked], _MAX_NAMED)} cannot continue")
+    if plan.domains:
+        caveats.append(f"{abridged(plan.domains, _MAX_NAMED)} has to resolve to another host")
+    return caveats + _mixed_copy_phrases(plan.groups) + _newer_copy_phrases(plan.groups)
+
+
+def _failover_phrase(plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
+    """Returns a phrase that advises a failover of the ``movable`` groups, and says which writes it loses."""
+    names = [service.name for service in plan.services if service.outcome is LossOutcome.FAILOVER]
+    volumes = [volume for group in movable for volume in group.volumes]
+    text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
+    if caches := _cache_names(volumes):
+        text += f" with an empty {caches}"
+    kinds = sorted({volume.source for volume in volumes if not volume.is_cache})
+    if sources := " and ".join(f"{kind}s" for kind in kinds):
+        oldest = oldest_copy(movable)
+        lost = f"up to {_lost_writes(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
+        text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
+    return text
 
 
 def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
     """Returns the advice for a service that waits for a host that is down, or an empty string if the service does
     not wait for that host.
     """
-    own = next((each for each in plan.services if each.service_id == service_id), None)
+    own = next((service for service in plan.services if service.service_id == service_id), None)
     if not plan.is_down or own is None or own.outcome is LossOutcome.CONTINUES:
         return ""
     start = f"{plan.hostname} is down: bring it back."
@@ -295,7 +334,7 @@ def service_advice(view: View, plan: HostLossPlan, service_id: str) -> str:
     return f"{start} {advice.sentence}" if advice is not None else ""
 
 
-def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
+def _commands_before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
     """Returns the commands that replace ``node failover`` while a manager still runs release 0.3.
 
     These are ``volume failover`` for the groups that have standbys, or else ``backup recover``, which is refused
@@ -303,6 +342,6 @@ def _before_upgrade(ref: str, groups: Sequence[GroupPlan]) -> tuple[str, ...]:
     """
     standbys = [group.volumes[0] for group in groups if {volume.source for volume in group.volumes} == {"standby"}]
     failovers = tuple(
-        command_line("pyswarm volume failover", on_host(ref, each.name)) for each in standbys[:_MAX_NAMED]
+        command_line("pyswarm volume failover", on_host(ref, volume.name)) for volume in standbys[:_MAX_NAMED]
     )
     return failovers or (command_line("pyswarm backup recover", ref),)

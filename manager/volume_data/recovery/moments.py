@@ -80,16 +80,16 @@ class CopyChooser:
 
         ``used`` has the copies that a plan takes in place of the chosen copies, by volume ID.
         """
-        beside = [each for each in self._together[volume.id] if each.node_id == volume.node_id]
-        found = {each.id: used.get(each.id) or next(iter(self.copies(each)), None) for each in beside}
+        beside = [other for other in self._written_together[volume.id] if other.node_id == volume.node_id]
+        found = {other.id: used.get(other.id) or next(iter(self.copies(other)), None) for other in beside}
         # A promoted standby may have been written to since any backup.
-        promoted = {each.id for each in beside if each.replication.newer_node_id}
+        promoted = {other.id for other in beside if other.replication.newer_node_id}
         if promoted and any(copy and copy.backup for key, copy in found.items() if key not in promoted):
             return True
         return found[volume.id] is not None and not is_one_moment(list(filter(None, found.values())))
 
     @cached_property
-    def _together(self) -> dict[str, list[Volume]]:
+    def _written_together(self) -> dict[str, list[Volume]]:
         def writers(volume: Volume) -> Iterator[Hashable]:
             return iter(()) if volume.settings.is_cache else writers_of(self._view, volume)
 
@@ -97,25 +97,29 @@ class CopyChooser:
 
     def _choice(self, volume: Volume) -> CopyChoice:
         if volume.id not in self._choices:
-            together = self._together[volume.id]
-            self._choices |= dict.fromkeys((each.id for each in together), self._chosen(together))
+            together = self._written_together[volume.id]
+            self._choices |= dict.fromkeys((member.id for member in together), self._choose(together))
         return self._choices[volume.id]
 
-    def _chosen(self, together: Sequence[Volume]) -> CopyChoice:
+    def _choose(self, together: Sequence[Volume]) -> CopyChoice:
         # A promoted standby may have been written to, and nothing else is accepted then.
         if len(together) == 1 or any(volume.replication.newer_node_id for volume in together):
             return CopyChoice({}, {})
         copies = {volume.id: found for volume in together if (found := self._readable(volume))}
         if is_one_moment([found[0] for found in copies.values()]):
             return CopyChoice({}, {})
-        members = [each for each in together if each.id in copies and self._is_member(each, copies[each.id])]
+        members = [
+            volume
+            for volume in together
+            if volume.id in copies and self._joins_backup_sets(volume, copies[volume.id])
+        ]
         moments = [*_standby_moments(copies), *_backup_sets(members, copies)]
         best = max(moments, key=_rank, default={})
-        newer = (each for key, copy in best.items() for each in copies[key] if each.at > copy.at)
-        discards_standby = any(each.backup is None for each in newer)
+        newer = (copy for key, chosen in best.items() for copy in copies[key] if copy.at > chosen.at)
+        discards_standby = any(copy.backup is None for copy in newer)
         return CopyChoice({}, best) if discards_standby and not self._is_consistent else CopyChoice(best, {})
 
-    def _is_member(self, volume: Volume, copies: Sequence[RecoveryCopy]) -> bool:
+    def _joins_backup_sets(self, volume: Volume, copies: Sequence[RecoveryCopy]) -> bool:
         """Returns whether the volume still takes part in backup sets. If it does not, its last set is ignored, so
         that this old set does not hold the other volumes back.
         """
@@ -132,8 +136,9 @@ def _standby_moments(copies: Mapping[str, Sequence[RecoveryCopy]]) -> list[Copie
     """
     moments: dict[tuple[datetime, str], Copies] = {}
     for volume_id, found in copies.items():
-        for copy in (copy for copy in found if copy.backup is None):
-            moments.setdefault((copy.at, copy.node_id), {})[volume_id] = copy
+        for copy in found:
+            if copy.backup is None:
+                moments.setdefault((copy.at, copy.node_id), {})[volume_id] = copy
     return [moment for moment in moments.values() if len(moment) > 1]
 
 

@@ -114,8 +114,10 @@ def begin(tx: Transaction, plan: HostLossPlan, token: str) -> Operation:
     for service in plan.services:
         if service.problem is None and (service.outcome is LossOutcome.CONTINUES or not service.volumes):
             stateless_ids.append(service.service_id)
-    errors = [f"{each.name} cannot continue" for each in plan.blocked]
-    errors += [f"{_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids]
+    errors = [f"{service.name} cannot continue" for service in plan.blocked]
+    errors += [
+        f"{_volume_names(g)} cannot continue" for g in plan.groups if g.problem is not None and not g.service_ids
+    ]
     state = _State(
         node_id=plan.node_id,
         groups=tuple(_Group(plan=group) for group in plan.groups if group.problem is None),
@@ -134,8 +136,10 @@ def _does_more(view: View, plan: HostLossPlan, running: Operation) -> bool:
     has given up or can no longer move, or it moves a service that stays on the host for its ports.
     """
     groups = (group.plan for group in steps.data_of(running, _State).groups)
-    covered = {each.volume_id for group in groups if not is_gone(view, group.node_id) for each in group.volumes}
-    planned = {each.volume_id for group in plan.groups if group.problem is None for each in group.volumes}
+    covered = {
+        volume.volume_id for group in groups if not is_gone(view, group.node_id) for volume in group.volumes
+    }
+    planned = {volume.volume_id for group in plan.groups if group.problem is None for volume in group.volumes}
     has_port_hosts_to_change = any(group.problem is None and not group.volumes for group in plan.groups)
     return plan.is_down and (has_port_hosts_to_change or not planned <= covered)
 
@@ -147,9 +151,9 @@ def _service_names(view: View, plan: HostLossPlan) -> list[str]:
     running.
     """
     earlier = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, plan.hostname))
-    names = {name for op in earlier for name in op.result.split()} | {each.name for each in plan.services}
-    names -= {each.name for each in plan.services if each.is_idle}
-    return sorted(names & {each.spec.name for each in view.services.values() if each.stopped is None})
+    names = {name for op in earlier for name in op.result.split()} | {service.name for service in plan.services}
+    names -= {service.name for service in plan.services if service.is_idle}
+    return sorted(names & {service.spec.name for service in view.services.values() if service.stopped is None})
 
 
 def next_step(view: View, op: Operation) -> Run | Wait:
@@ -167,9 +171,10 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             return step
     if running:
         return Wait(f"the {steps.title(running[0])}")
-    errors = state.errors[:_MAX_NAMED]
-    rest = [f"and {more} more"] if (more := len(state.errors) - len(errors)) else []
-    ended = steps.aborted(op, "; ".join([*errors, *rest])) if errors else steps.completed(op, op.result)
+    errors = list(state.errors[:_MAX_NAMED])
+    if len(state.errors) > _MAX_NAMED:
+        errors.append(f"and {len(state.errors) - _MAX_NAMED} more")
+    ended = steps.aborted(op, "; ".join(errors)) if errors else steps.completed(op, op.result)
     return Run((), lambda _tx, _results: ended)
 
 
@@ -187,12 +192,12 @@ def _lost_tasks(view: View, state: _State) -> list[Task]:
     """
     if not is_gone(view, state.node_id):
         return []
-    return [
-        task
-        for task in view.tasks.by_node(state.node_id)
-        if task.service_id in state.stateless_ids and task.slot and task.is_placed
-        if not task.status.state.ended and not named_volumes(task)
-    ]
+    lost = []
+    for task in view.tasks.by_node(state.node_id):
+        is_stateless_replica = task.service_id in state.stateless_ids and task.slot
+        if is_stateless_replica and task.is_placed and not task.status.state.ended and not named_volumes(task):
+            lost.append(task)
+    return lost
 
 
 def _give_up_tasks(tx: Transaction, op: Operation, state: _State) -> Operation:
@@ -208,7 +213,7 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
     # A node that is back has newer data than any copy. But once a volume has moved, the rest of its group must
     # follow.
     stays = len(left) == len(group.plan.volumes) and not is_gone(view, state.node_id)
-    without = partial(_without, op, state, group)
+    without = partial(_without_group, op, state, group)
     if part is not None and not part.state.ended:
         if stays and part.state is OperationState.RUNNING and not part.is_committed:
             return Run((), lambda tx, _results: _cancel(tx, op, group))
@@ -216,11 +221,11 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
             return Run((), lambda tx, _results: _abandon(tx, op, state, group))
         return None
     if not left:
-        return _ends(without, "")
+        return _end_group(without, "")
     if stays:
-        return _ends(without, f"{op.spec.name} is back, and keeps it")
+        return _end_group(without, f"{op.spec.name} is back, and keeps it")
     if part is not None and part.state is not OperationState.COMPLETED:
-        return _ends(without, part.error or f"the {steps.title(part)} was cancelled")
+        return _end_group(without, part.error or f"the {steps.title(part)} was cancelled")
     volume = min(left, key=lambda volume: (not volume.backup_id, not volume.is_cache))
     if volume.is_cache:
         room = making_room(view, op, group.plan.node_id, [volume.name], without)
@@ -230,16 +235,16 @@ def _step_of(view: View, op: Operation, state: _State, group: _Group, *, may_res
     return Run((), lambda tx, _results: _begin_part(tx, op, state, group, volume), on_error=without)
 
 
-def _ends(without: Callable[[str], Operation], error: str) -> Run:
+def _end_group(without: Callable[[str], Operation], error: str) -> Run:
     return Run((), lambda _tx, _results: without(error))
 
 
-def _without(op: Operation, state: _State, group: _Group, error: str) -> Operation:
+def _without_group(op: Operation, state: _State, group: _Group, error: str) -> Operation:
     """Returns the operation with a group removed from its remaining work, and with the group's ``error`` recorded
     if there is one.
     """
-    errors = (*state.errors, f"{_names(group.plan)}: {error}") if error else state.errors
-    groups = tuple(each for each in state.groups if each != group)
+    errors = (*state.errors, f"{_volume_names(group.plan)}: {error}") if error else state.errors
+    groups = tuple(other for other in state.groups if other != group)
     return steps.advanced(op, _STEP, replace(state, groups=groups, errors=errors))
 
 
@@ -258,9 +263,11 @@ def _abandon(tx: Transaction, op: Operation, state: _State, group: _Group) -> Op
     part = tx.view.operations.find(group.part_id)
     # The part's cleanup waits for the lost node, so the part releases its volumes for the next failover.
     lost_ids = {volume.volume_id for volume in group.plan.volumes}
-    spec = replace(part.spec, volumes=tuple(each for each in part.spec.volumes if each not in lost_ids))
+    spec = replace(
+        part.spec, volumes=tuple(locked_id for locked_id in part.spec.volumes if locked_id not in lost_ids)
+    )
     tx.update(replace(steps.aborted(part, f"{group.plan.hostname} is down"), spec=spec))
-    return _without(op, state, group, error)
+    return _without_group(op, state, group, error)
 
 
 def _start_empty(tx: Transaction, op: Operation, group: _Group, planned: VolumePlan) -> Operation:
@@ -291,12 +298,12 @@ def _begin_part(tx: Transaction, op: Operation, state: _State, group: _Group, pl
         if planned.backup_id:
             part = restore.begin_recovery(tx, lost, planned.backup_id, node_id)
         else:
-            current_ids = [each.volume_id for each in group.plan.volumes if each.is_current]
+            current_ids = [other.volume_id for other in group.plan.volumes if other.is_current]
             part = failover.begin(tx, lost.id, failover.token_of(lost, node_id, current_ids))
     tx.update(replace(part, spec=replace(part.spec, parent=op.id)))
-    groups = tuple(replace(each, part_id=part.id) if each == group else each for each in state.groups)
+    groups = tuple(replace(other, part_id=part.id) if other == group else other for other in state.groups)
     return steps.advanced(op, _STEP, replace(state, groups=groups))
 
 
-def _names(group: GroupPlan) -> str:
+def _volume_names(group: GroupPlan) -> str:
     return f"volume {abridged([volume.name for volume in group.volumes], _MAX_NAMED)}"

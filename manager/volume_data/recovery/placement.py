@@ -60,7 +60,8 @@ def plan_recovery(
             if group.volumes[0].id not in restores:
                 restores |= {planned.volume_id: planned for planned in _restores(view, planner, group)}
     return RecoveryPlan(
-        nodes=tuple(chosen), volumes=tuple(sorted(restores.values(), key=lambda each: split_ref(each.name)[::-1]))
+        nodes=tuple(chosen),
+        volumes=tuple(sorted(restores.values(), key=lambda planned: split_ref(planned.name)[::-1])),
     )
 
 
