@@ -38,8 +38,11 @@ def deploy_project(
     quiet_build: bool = False,
     recorder: Recorder | None = None,
 ) -> ProjectPlan:
-    """Builds and deploys what has changed, without waiting for tasks. Returns the plan that was carried out.
-    Without a ``recorder``, it is no deployment of the history."""
+    """Builds and deploys what has changed, and starts the selected services that are stopped, without waiting for
+    tasks. Returns the plan that was carried out.
+
+    Without a ``recorder``, the deployment is not recorded in the project's history.
+    """
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
     takeover = choices.takeover or require_no_other(
         client, project, translation, choices.command, deployed.values()
@@ -47,7 +50,7 @@ def deploy_project(
     choices = choices._replace(takeover=takeover)
     generate_secrets(client, project)
     planner = Planner(client, project, translation, choices, deployed)
-    # Planned before the builds too, so that a refusal does not come after minutes.
+    # The plan is made before the builds too, so that a refusal does not come after minutes.
     plan = planner.plan()
     if build != "never" and build_images(client, project, force=build == "always", quiet=quiet_build):
         # Another clone may have deployed its password during the builds.
@@ -80,7 +83,7 @@ def deploy_project(
 
 
 def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> list[str]:
-    """The selected services that are stopped, and that the plan does not change."""
+    """Returns the names of the selected services that are stopped, and that the plan does not change."""
     names = _selected(translation, choices) - plan.services.keys()
     return [
         name for name, service in sorted(plan.before.services.items()) if name in names and is_stopped(service)
@@ -90,7 +93,9 @@ def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> l
 def unchanged_line(
     project: Project, translation: Translation, choices: Choices, plan: ProjectPlan, *, builds: bool
 ) -> str:
-    """What to say of an empty plan: the project is up to date only if all of it was compared, and is applied."""
+    """Returns the line to print if the plan is empty. It calls the project up to date only if all of the project
+    was compared, and has been applied.
+    """
     limits = {
         "see the warnings": plan.is_incomplete,
         "only the selected services were compared": choices.is_partial,
@@ -103,11 +108,14 @@ def unchanged_line(
 
 
 def _selected(translation: Translation, choices: Choices) -> set[str]:
+    """Returns the names in the swarm of the services that are not left out."""
     return {spec["Name"] for spec in translation.stack.services} - choices.left_out
 
 
 def print_addresses(client: Client, names: list[str], snapshot: ProjectSnapshot) -> None:
-    """Prints where those of the services are reached that have domains or publish ports."""
+    """Prints a table of the domains and published ports at which the services ``names`` are reached, and warns of
+    domains that do not work.
+    """
     for name in names:
         warn_if_not_served(snapshot.services[name])
         warn_if_unavailable(client, snapshot.services[name])

@@ -30,12 +30,12 @@ log_options = together(
 )
 _NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"
 _SAID = "Error grabbing logs: "
-#: Begins a message about missing lines; any other is an error.
+#: The prefix of the daemon's messages about missing lines. Any other message of the daemon is an error.
 _NOTICE = "warning: "
 
 
 class LogOrigin(NamedTuple):
-    """Where a line comes from. ``details`` are the log driver's attributes."""
+    """The node, service and task that a log line comes from. ``details`` are the log driver's attributes."""
 
     node_id: str
     service_id: str
@@ -44,16 +44,17 @@ class LogOrigin(NamedTuple):
 
 
 def received(client: Client, reply: HttpReply) -> Iterator[bytes]:
-    """The data of a stream as it arrives."""
+    """Yields the data of a streamed reply as it arrives."""
     while data := client.received(reply.read_some):
         yield data
 
 
 class LogLines:
-    """Converts the frames of the stream to lines of output, one for each frame.
+    """Converts the frames of the daemon's log stream to lines of output, one for each frame.
 
-    ``prefix`` is called once for each origin, and needs a stream with details. With ``timestamps``, a line's time
-    comes before the prefix, or with ``prefix_first`` after it.
+    ``prefix`` makes the text that precedes the lines of an origin. It is called once for each origin, and needs a
+    stream with details. With ``timestamps``, a line's time comes before the prefix, or with ``prefix_first`` after
+    it.
     """
 
     def __init__(
@@ -66,8 +67,10 @@ class LogLines:
         self._heads: dict[bytes, bytes] = {}
 
     def of(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """The output for the received data in its order, each piece with its stream; the daemon's warnings have
-        SYSTEM. Raises CliError with the daemon's error in it."""
+        """Yields the output for the received ``data`` in order, as pairs of a stream number and text.
+
+        The daemon's warnings have the stream SYSTEM. Raises CliError if the data has an error of the daemon.
+        """
         for stream, frames in groupby(self.frames(data), key=itemgetter(0)):
             texts = [text for _, text in frames]
             if stream == SYSTEM:
@@ -78,7 +81,9 @@ class LogLines:
                 yield stream, b"".join([self._formatted(text, self._prefix) for text in texts])
 
     def frames(self, data: bytes) -> list[tuple[int, bytes]]:
-        """The stream and text of each frame that is complete now."""
+        """Returns the stream number and the text of each frame that ``data`` completes. The rest is kept for the
+        next call.
+        """
         data = self._rest + data if self._rest else data
         frames = []
         position, size = 0, len(data)
@@ -92,6 +97,7 @@ class LogLines:
         return frames
 
     def _formatted(self, text: bytes, prefix: Callable[[LogOrigin], str]) -> bytes:
+        """Returns a log line with the prefix of its origin in place of its details."""
         time_text = b""
         if self._timestamps:
             time_text, _, text = text.partition(b" ")
@@ -104,7 +110,7 @@ class LogLines:
 
 
 def origin_of(context: str) -> LogOrigin:
-    """Reads the details that come before the text of a line."""
+    """Returns the origin that the details before a log line's text name. Raises CliError if they name no task."""
     given = (pair.partition("=")[::2] for pair in context.split(","))
     pairs = {unquote_plus(key): unquote_plus(value) for key, value in given}
     if not {_NODE, _SERVICE, _TASK} <= pairs.keys():
@@ -113,7 +119,9 @@ def origin_of(context: str) -> LogOrigin:
 
 
 def notice_of(said: bytes) -> bytes:
-    """The line for the daemon's message at the end of a stream. Raises CliError if that is an error."""
+    """Returns the line to print for a warning that the daemon has sent in a log stream. Raises CliError if the
+    message is an error instead.
+    """
     text = said.decode(errors="replace").strip().removeprefix(_SAID)
     if not text.startswith(_NOTICE):
         raise CliError(f"from the daemon: {text}")

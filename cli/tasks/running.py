@@ -1,4 +1,6 @@
-"""The tasks that commands such as ``service exec`` work with: those of a service that run now, or one task."""
+"""Finds the running tasks that commands such as ``service exec`` work with, and sends requests to many of them at
+once.
+"""
 
 from __future__ import annotations
 
@@ -31,17 +33,21 @@ class RunningTask(NamedTuple):
 
     @classmethod
     def of(cls, task: Task) -> RunningTask:
-        """From a task that has a node."""
+        """Returns the name, container id and node id of a task, which must have a node."""
         return cls(name_of(task), task["Status"].get("ContainerStatus", {}).get("ContainerID", ""), task["NodeID"])
 
     def shown(self, nodes: Mapping[str, str]) -> tuple[str, str]:
-        """The names of task and node, with those of the nodes in place of their ids."""
+        """Returns the task's name and its node's name for display. ``nodes`` maps node ids to the names that
+        replace them.
+        """
         node = nodes.get(self.node_id, self.node_id)
         return self.name.replace(f".{self.node_id}", f".{node}"), node
 
 
 def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
-    """``services`` or ``tasks``, and the object that ``ref`` names."""
+    """Looks up ``ref`` as a service or a task, and returns the kind (``services`` or ``tasks``) and the object.
+    Raises CliError if there is neither.
+    """
     # Names of services have no dots, and those of tasks do.
     for kind in ("tasks", "services") if "." in ref else ("services", "tasks"):
         try:
@@ -53,7 +59,9 @@ def service_or_task(client: Client, ref: str) -> tuple[str, Any]:
 
 
 def running_tasks(client: Client, ref: str) -> list[RunningTask]:
-    """The running tasks of a service, by name, or the one task that ``ref`` names. Fails if there are none."""
+    """Returns the running tasks of the service ``ref`` sorted by name, or the one task that ``ref`` names. Raises
+    NotRunning if no such task runs.
+    """
     kind, found = service_or_task(client, ref)
     if kind == "tasks":
         return [_required_running(found)]
@@ -66,21 +74,22 @@ def running_tasks(client: Client, ref: str) -> list[RunningTask]:
 
 
 def all_running_tasks(client: Client) -> list[RunningTask]:
-    """The running tasks of all services, by name."""
+    """Returns the running tasks of all services, sorted by name."""
     tasks = map(_running, client.listed("tasks", {"desired-state": ["running"]}))
     return sorted((task for task in tasks if task is not None), key=lambda task: natural(task.name))
 
 
 def node_names(client: Client) -> dict[str, str]:
-    """The names of the nodes, by id."""
+    """Returns the names of all nodes, by id."""
     return {n["ID"]: n["Spec"].get("Name") or n["Description"]["Hostname"] for n in client.listed("nodes")}
 
 
 def ask_each(
     client: Client, tasks: Sequence[RunningTask], ask: Callable[[Client, RunningTask], T]
 ) -> tuple[list[tuple[RunningTask, T]], list[str]]:
-    """Calls ``ask`` for many tasks at once, each time with another connection; returns the answers, and a line for
-    each task that has none."""
+    """Calls ``ask`` for all tasks in parallel, each call with a connection of its own. Returns the tasks with
+    their answers, and an error line for each task whose call raised CliError.
+    """
     found: list[tuple[RunningTask, T]] = []
     errors: list[str] = []
 
@@ -112,5 +121,6 @@ def _required_running(task: Task) -> RunningTask:
 
 
 def _running(task: Task) -> RunningTask | None:
+    """Returns the task as a ``RunningTask``, or None if it has no running container."""
     found = RunningTask.of(task) if has_process(task) else None
     return found if found is not None and found.container else None

@@ -40,25 +40,27 @@ def task_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def short_image(image: str) -> str:
-    """An image without its digest, unless it has no tag."""
+    """Returns an image reference without its digest. A reference that has no tag keeps the digest."""
     name = image.partition("@")[0]
     return name if ":" in name.rpartition("/")[2] else image
 
 
 def engine_down(node: Node) -> bool:
-    """Whether the node is up but its engine cannot be used; its message then says why."""
+    """Returns whether the node is ready but its Docker Engine cannot be used. The node's status message then says
+    why.
+    """
     status = node["Status"]
     has_error = status.get("Message", "") != status.get("RoleError", "")
     return status["State"] == "ready" and has_error and not disk_not_writable(node)
 
 
 def disk_not_writable(node: Node) -> bool:
-    """Whether the node starts no tasks because it cannot record them."""
+    """Returns whether the node starts no tasks because it cannot record them on its disk."""
     return node["Status"].get("Message", "").startswith(DISK_NOT_WRITABLE)
 
 
 def history_lines(task: Task) -> list[str]:
-    """The events of a task: what happened and why, with details."""
+    """Returns a line for each event in the task's history, which says what happened and why."""
     lines = []
     for event in extras_of(task).get("History") or ():
         detail, why = event.get("Detail", ""), event.get("Why", "")
@@ -68,11 +70,12 @@ def history_lines(task: Task) -> list[str]:
 
 
 def shown_state(task: Task) -> str:
-    """The task's state for people."""
+    """Returns the task's state as a table shows it: capitalized, and ``Paused`` for a paused container."""
     return "Paused" if is_paused(task) else state_of(task).capitalize()
 
 
 def _shown_error(text: str, no_trunc: bool) -> str:
+    """Returns an error in quotes for the table, shortened on a terminal unless ``no_trunc`` is set."""
     if not text:
         return ""
     on_terminal = sys.stdout.isatty()
@@ -84,8 +87,9 @@ def _shown_error(text: str, no_trunc: bool) -> str:
 def print_tasks(
     client: Client, tasks: Iterable[Task], *, no_trunc: bool, quiet: bool, no_resolve: bool, form: str | None
 ) -> None:
-    """Prints the tasks, sorted by name. The newest of each slot comes first; in a table, earlier ones are
-    indented."""
+    """Prints a table of the tasks, sorted by name. In each slot the wanted task comes first, and then the others
+    from the newest on, which the default table indents.
+    """
     names: dict[str, str] = {}
     nodes: dict[str, str] = {}
     silent: set[str] = set()

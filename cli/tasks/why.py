@@ -8,7 +8,11 @@ from pyswarm.cli.shared.units import go_duration, parse_time
 
 
 def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
-    """The tasks that do not run, each followed by the rules that prevent it. ``asked``: the user's argument."""
+    """Returns the lines of ``service why`` for the leader's answer ``found``.
+
+    They list each task that does not run with the rules that prevent it, and then the copies of volumes and the
+    states of domains. ``asked`` is the service or task that the user has named.
+    """
     tasks, text = found.get("Tasks") or [], found.get("Text", "")
     lines = [f"{found.get('ServiceName', '')}: {text}"] if text else []
     if not tasks and not lines:
@@ -22,7 +26,9 @@ def why_lines(found: Any, asked: str, now: datetime) -> list[str]:
 
 
 def _domains(domains: list[Any], now: datetime) -> list[str]:
-    """Each domain's state and problems. Domains with the same ones are named together."""
+    """Returns the lines with each domain's state and problems. Domains with the same state and problems are named
+    together.
+    """
     alike: dict[tuple[str, ...], list[str]] = {}
     for domain in domains:
         said = (domain["State"], *(line for each in domain["Problems"] for line in _problem(each, now)))
@@ -40,7 +46,9 @@ def _problem(problem: Any, now: datetime) -> list[str]:
 
 
 def _copies(copies: list[Any]) -> list[str]:
-    """For each volume of a slot, the hosts that have one of that name, and the commands that choose."""
+    """Returns lines that list, for each volume of a slot, the hosts that have a copy of that name, and the command
+    that chooses each copy.
+    """
     lines = []
     for (slot, name), group in groupby(copies, lambda copy: (copy["Slot"], copy["Name"])):
         rows = [(copy.get("Hostname", ""), copy.get("Text", ""), copy.get("Hint", "")) for copy in group]
@@ -49,7 +57,9 @@ def _copies(copies: list[Any]) -> list[str]:
 
 
 def _obstacle(task: Any, now: datetime) -> str:
-    """``waits for 12s: TEXT``, or ``TEXT; next try in 3s``."""
+    """Returns the text that says why a task does not run, such as ``waits for 12s: TEXT`` or ``TEXT; next try in
+    3s``.
+    """
     said = [task["Text"]] if task.get("Text") else []
     if what := task.get("What", "waits"):
         since = task.get("Since")
@@ -66,7 +76,9 @@ def _seconds(period: timedelta) -> str:
 
 
 def _rejections(rejections: list[Any]) -> list[str]:
-    """Columns with the rule, the nodes that it excludes, and what would help."""
+    """Returns an aligned line for each scheduling rule that excludes nodes: the rule, the nodes, and what would
+    help.
+    """
     rows = []
     for one in rejections:
         count, names = one.get("Nodes", 0), list(one.get("Names") or ())
@@ -77,6 +89,9 @@ def _rejections(rejections: list[Any]) -> list[str]:
 
 
 def _columns(rows: list[tuple[str, str, str]]) -> list[str]:
+    """Returns indented lines with the three columns of the rows aligned. The third column is a hint, and may be
+    empty.
+    """
     widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
     return [
         f"  {rule:<{widths[0]}}  " + (f"{text:<{widths[1]}}   -> {hint}" if hint else text)

@@ -29,7 +29,7 @@ def _profiles(project: Project) -> Iterable[str]:
     return {profile for service in services for profile in service.get("profiles", ())}
 
 
-#: Option -> the lines that it prints in place of the model.
+#: For each listing option, the function that gives the lines which are printed in place of the model.
 _LISTS: dict[str, Callable[[Project], Iterable[str]]] = {
     "services": lambda project: project.model["services"],
     "networks": lambda project: project.model.get("networks", ()),
@@ -76,7 +76,11 @@ def config(names: tuple[str, ...], form: str, output: str | None, quiet: bool, *
 
 
 def _notices(project: Project) -> list[str]:
-    """Translates the project, and returns its notices. Raises CliError."""
+    """Translates the project, and returns its notices. Raises CliError for what ``up`` would refuse.
+
+    If a directory is too large to send, the swarm is asked whether the project has moved in and keeps that
+    directory on a host.
+    """
     try:
         return translate(project).notices
     except CliError as refusal:
@@ -90,6 +94,7 @@ def _notices(project: Project) -> list[str]:
 
 
 def _is_about_size(error: BaseException | None) -> bool:
+    """Returns whether the error, or one of its causes, is a ``TooLargeToSend``."""
     while error is not None and not isinstance(error, TooLargeToSend):
         error = error.__cause__
     return error is not None
@@ -103,7 +108,7 @@ def _moved_project(client: "Client", project: Project) -> Project:
 
 
 def _save(path: str, text: str) -> None:
-    """A new file is for its owner only, as variables often are passwords."""
+    """Writes the text to a file. A new file is readable only by its owner, as variables often are passwords."""
     try:
         with open(path, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
             file.write(text)

@@ -49,6 +49,9 @@ def diff(client: Client, exit_code: bool, **options: Any) -> None:
 
 
 def _lines(plan: "ProjectPlan") -> Iterator[str]:
+    """Yields the lines that show the plan: ``+`` for what is created, ``~`` for what changes, and ``-`` for what
+    is removed.
+    """
     from pyswarm.cli.deploy.planning.spec_diff import difference_line
 
     steps = plan.steps

@@ -63,7 +63,7 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
         fail_with(remove_services(client, chosen))
         wait_for_tasks(client, name, None, {service["ID"] for service in chosen})
         return
-    # Refused before the services are gone.
+    # This is refused now, before the services are gone.
     if volumes and swarm_if_admin(client) is None:
         raise CliError("only an admin can remove volumes: run 'compose down' without --volumes")
     move = load_move(client, name)
@@ -82,7 +82,9 @@ def down(client: Client, services: tuple[str, ...], timeout: int | None, volumes
 
 
 def _project_if_readable() -> Project | None:
-    """Returns the project of the files. A project whose files are missing or invalid can be removed too."""
+    """Returns the project of the files, or None if they are missing or invalid. Such a project can be removed
+    too.
+    """
     try:
         return project_if_any()
     except CliError:
@@ -90,7 +92,9 @@ def _project_if_readable() -> Project | None:
 
 
 def _leave_images(client: Client, name: str, services: list[Service]) -> None:
-    """Leaves the services' images for Docker Compose. Only admins may change the images of hosts."""
+    """Points the hosts' image tags at the images that the services last ran, so that Docker Compose can take the
+    project back. Does nothing unless the user is an admin, as only admins may change the images of hosts.
+    """
     from pyswarm.cli.deploy.move_in.record import load_move
     from pyswarm.cli.deploy.move_out.images import leave_last_images
 
@@ -100,8 +104,12 @@ def _leave_images(client: Client, name: str, services: list[Service]) -> None:
 
 
 def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | None, *, volumes: bool) -> bool:
-    """The old containers of an interrupted move lack their networks and restart policies, so nothing else would
-    make them run again. Returns False if none of them is left, or their data is outdated."""
+    """Undoes an interrupted move from Docker Compose: removes the project from the swarm, and starts the old
+    containers again.
+
+    Those containers lack their networks and restart policies, so nothing else would make them run again. Returns
+    False, and changes nothing, if none of them is left or their data is outdated.
+    """
     from pyswarm.cli.deploy.move_in.hosts import foreign_hosts
     from pyswarm.cli.deploy.move_in.old_project.way_back import go_back, has_left
 
@@ -124,6 +132,6 @@ def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | N
 
 
 def remove_project(client: Client, name: str, timeout_s: int | None = None) -> None:
-    """Removes all of a project but its volumes."""
+    """Stops a project's services in order, and removes all of the project but its volumes."""
     stop_before_removal(client, name, None, timeout_s)
     fail_with(remove_stack(client, name, wait=True, keep_used=True))

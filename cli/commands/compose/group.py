@@ -55,7 +55,7 @@ _COMMANDS = {
         "commands.compose.lifecycle.wait", "wait", "Wait until services exit, and exit with their code"
     ),
 }
-#: Compose's other commands, with what to use instead.
+#: The commands of Docker Compose that pyswarm lacks, each with what to use instead.
 LACKING_COMMANDS = {
     "alpha": "it has only experiments; 'pyswarm compose --help' lists the commands",
     "attach": "use 'pyswarm compose logs -f SERVICE' for its output, or 'pyswarm compose exec SERVICE sh'",
@@ -75,6 +75,10 @@ LACKING_COMMANDS = {
 
 
 class _ComposeGroup(LazyGroup):
+    """The group of ``compose`` commands. It answers a command that only Docker Compose has with what to use
+    instead.
+    """
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:

@@ -60,6 +60,7 @@ def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
 
 
 def _short(commit: str) -> str:
+    """Returns a commit's abbreviated hash, with its ``-dirty`` suffix if it has one."""
     digits, dash, rest = commit.partition("-")
     return digits[:_COMMIT_CHARS] + dash + rest
 
@@ -111,7 +112,11 @@ def rollback(client: Client, number: int | None, data: bool, dry_run: bool, forc
 def _show(
     client: Client, project: str, number: int, *, with_data: bool, waits: bool
 ) -> "tuple[RollbackPlan, RestorePlan | None]":
-    """Prints and returns the plans for the code and the data."""
+    """Prints and returns the plan of the rollback and, if data is to be restored, the plan of that restore.
+
+    With ``waits``, a restore that is already running is followed to its end first. Raises CliError if
+    ``with_data`` is set and the deployment has no backup.
+    """
     from pyswarm.cli.deploy.history.rollback import plan_lines, plan_rollback
     from pyswarm.cli.deploy.project_data import restore
 
@@ -126,7 +131,7 @@ def _show(
     if with_data and not plan.replaced:
         restoring = restore.plan_restore(client, project, backup_ids=plan.backups)
     if restoring is not None and restoring.running_id and waits:
-        # It may be restoring other backups.
+        # The running restore may be for other backups, so the plan is made again after its end.
         restore.show(restoring)
         restore.run(client, restoring, stay_stopped=True)
         return _show(client, project, plan.number, with_data=with_data, waits=waits)

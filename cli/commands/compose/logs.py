@@ -71,7 +71,9 @@ def logs(
 
 
 class _Prefixes:
-    """``web-2  | `` for a replica, and ``web-h2 | `` for the task of a global service on the node h2."""
+    """Makes the aligned, coloured prefixes of log lines: ``web-2  | `` for a replica, and ``web-h2 | `` for a
+    global service's task on the node h2.
+    """
 
     def __init__(self, client: Client, services: dict[str, Service], *, is_colored: bool) -> None:
         self._client = client
@@ -83,7 +85,7 @@ class _Prefixes:
         self._width = max(map(len, self._names.values()), default=0)
 
     def of(self, origin: LogOrigin) -> str:
-        """The prefix of a task's lines."""
+        """Returns the prefix for the log lines of the task ``origin``."""
         name = self._names.get(origin.task_id) or self._name_of_new(origin)
         self._width = max(self._width, len(name))
         prefix = f"{name:{self._width}}  | "
@@ -95,6 +97,9 @@ class _Prefixes:
         return escaped(f"{self._services[task['ServiceID']]}-{self._nodes.get(slot, slot)}")
 
     def _name_of_new(self, origin: LogOrigin) -> str:
+        """Looks up the name of a task that was created after the command began. A task that is gone already is
+        named by its id.
+        """
         if origin.node_id not in self._nodes:
             self._nodes = node_names(self._client)
         try:

@@ -55,7 +55,9 @@ def _patterns(filters: tuple[str, ...]) -> list[re.Pattern[str]]:
 
 
 def _status(client: Client, project: str, *, every: bool) -> str:
-    """``exited(1), running(2)``."""
+    """Returns the number of the project's containers in each state, such as ``exited(1), running(2)``. Exited
+    containers count only with ``every``.
+    """
     snapshot = take_snapshot(client, project)
     states = Counter(container_state(t) for each in snapshot.services.values() for t in snapshot.latest(each))
     return ", ".join(f"{state}({count})" for state, count in sorted(states.items()) if every or state != "exited")

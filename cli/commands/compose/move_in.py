@@ -32,16 +32,16 @@ from pyswarm.cli.shared.output import emit, emit_lines, note, warn
 from pyswarm.common.docker.ownership import is_network_of_project
 from pyswarm.common.text import escaped
 
-#: These would leave a part of the project behind, or change its images.
+#: The options that ``--move-in`` refuses, as they would leave a part of the project behind, or change its images.
 _INCOMPATIBLE = {"services": "SERVICE", "no_recreate": "--no-recreate", "take_over": "--take-over"}
 
 
 class MoveRequest(NamedTuple):
-    """What the command line asks for."""
+    """What the command line of ``compose up --move-in`` or ``--keep-live`` asks for."""
 
     #: The values of ``plan_options``.
     options: dict[str, Any]
-    #: The command up to ``up`` as it was typed, for messages.
+    #: The typed command as far as the word ``up``, for messages.
     command: str
     #: The arguments of ``--keep-live``.
     live_paths: Sequence[str]
@@ -51,7 +51,11 @@ class MoveRequest(NamedTuple):
 
 @contextmanager
 def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
-    """Yields what is to be deployed and waited for. If that fails, the old project runs again."""
+    """Moves a project in from Docker Compose around a deployment. Yields the selection that the ``with`` block
+    deploys and waits for.
+
+    If the block fails with a CliError, the old containers are started again.
+    """
     for key, name in _INCOMPATIBLE.items():
         if request.options[key]:
             raise UsageError(f"--move-in and {name} are incompatible")
@@ -71,7 +75,9 @@ def moving_in(client: Client, request: MoveRequest) -> Iterator[Selection]:
 
 @contextmanager
 def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
-    """Yields what is to be deployed for ``--keep-live`` without ``--move-in``."""
+    """Wraps a deployment with ``--keep-live`` but without ``--move-in``, and yields the selection that the
+    ``with`` block deploys. Raises CliError unless the user is an admin and the project has moved in.
+    """
     if swarm_if_admin(client) is None:
         raise CliError("--keep-live needs the role admin, as it gives services a path of a host")
     if request.options["no_recreate"]:
@@ -88,8 +94,11 @@ def keeping_live(client: Client, request: MoveRequest) -> Iterator[Selection]:
 def _after_move(
     client: Client, project: Project, record: MoveInRecord, request: MoveRequest
 ) -> Iterator[Selection]:
-    """Yields an ordinary deployment of a project that has moved in. Copies that ``--keep-live`` names become the
-    server's paths first, and are backed up afterwards."""
+    """Yields the selection for an ordinary deployment of a project that has moved in.
+
+    The paths that ``--keep-live`` newly names are first recorded as paths of the server, in place of their copies,
+    and the project is then backed up after the deployment.
+    """
     record, new_paths = with_live_paths(client, record, live_spellings(project, request.live_paths))
     project, translation, choices = selection_of(with_record(project, record), request.options)
     print_notices(client, translation)
@@ -107,12 +116,15 @@ def _after_move(
 
 
 def _confirm(client: Client, request: MoveRequest) -> None:
+    """Asks the user for confirmation if the request says so, and raises CliError if the user declines."""
     if request.asks and not is_confirmed(client):
         raise CliError("nothing was changed")
 
 
 class _Mover:
-    """Stops the old project, and brings it back if the move fails."""
+    """Carries out the move of one project from Docker Compose: stops the old containers for the deployment, and
+    then removes them, or starts them again if the move fails.
+    """
 
     def __init__(self, client: Client, project: Project, request: MoveRequest, *, is_unfinished: bool) -> None:
         self._client, self._project, self._request = client, project, request
@@ -144,7 +156,9 @@ class _Mover:
         emit(escaped(f"{self._name} has moved in. 'docker compose up' would now start it twice on the same data."))
 
     def _announce_plan(self, found: FoundProject) -> tuple[MovePlan, SharedBridges, Selection]:
-        """Plans the move and prints the plan. Raises CliError for all that can be refused beforehand."""
+        """Plans the move and prints the plan. Returns the plan, the bridges that the project shares with other
+        containers, and the selection to deploy. Raises CliError for all that can be refused beforehand.
+        """
         client, options = self._client, self._request.options
         project, translation, choices = selection_of(with_record(self._project, found.move), options)
         plan = plan_move(client, found, project, translation)

@@ -1,6 +1,7 @@
-"""Finds the tasks that ``exec``, ``cp`` and ``port`` use: those with the service's present spec.
+"""Finds the tasks that ``exec``, ``cp`` and ``port`` use: the tasks with the service's present spec.
 
-Compose's ``up -d`` returns when the new containers have started, and ours before. So these commands wait.
+Docker Compose's ``up -d`` returns when the new containers have started, and pyswarm's returns before that. So
+these commands wait.
 """
 
 from __future__ import annotations
@@ -36,8 +37,12 @@ index_option = click.option(
 def new_tasks(
     client: Client, key: str, index: int | None, *, every: bool = False
 ) -> tuple[ProjectSnapshot, list[Task]]:
-    """Waits until the service has a new task whose container runs, healthy or not: that of the replica ``index``,
-    or any, or with ``every`` all. Raises NotRunning, or CliError if the new tasks fail."""
+    """Waits until the service ``key`` has an up-to-date task whose container runs, healthy or not. Returns a
+    snapshot of the project and those tasks.
+
+    With ``index``, only that replica counts. With ``every``, it waits for the tasks of all slots. Raises
+    NotRunning if no such task is to come, or CliError if the new tasks fail.
+    """
     project = project_name()
     name, before = service_name(project, key), take_snapshot(client, project)
     if name not in before.services:
@@ -63,12 +68,14 @@ def new_tasks(
 
 
 def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], index: int | None) -> list[Task]:
-    """Those of the replica ``index``, or all without one."""
+    """Returns those of the ``tasks`` that belong to the replica ``index``, counted from 1. Without an index, all
+    tasks are returned.
+    """
     if not index:
         return tasks
     mode = mode_of(service["Spec"])
     if mode.startswith("global"):
-        # Its tasks have no numbers, so they are counted.
+        # The tasks of a global service have no numbers, so their slots are counted.
         slots = list(dict.fromkeys(map(slot_of, snapshot.latest(service))))[index - 1 : index]
     else:
         slots = [str(index - is_job(mode))]
@@ -76,13 +83,18 @@ def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], i
 
 
 def _running(service: Service, snapshot: ProjectSnapshot, index: int | None) -> list[Task]:
+    """Returns the service's wanted, up-to-date tasks whose containers run, or only that of the replica
+    ``index``.
+    """
     current = {task["ID"] for task in snapshot.current_tasks(service) if is_live(task)}
     tasks = [task for task in snapshot.running(service) if task["ID"] in current]
     return of_replica(service, snapshot, tasks, index)
 
 
 def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) -> bool:
-    """Whether a slot is still to get a new task that runs."""
+    """Returns whether a slot of the service is still to get an up-to-date task that runs. It is False once the
+    replica ``index`` has such a task, or has ended for good.
+    """
     wanted, job = wanted_count(service, snapshot), is_job(mode_of(service["Spec"]))
     newest = {slot_of(task): task for task in snapshot.current_tasks(service)}
     over = [task for task in newest.values() if reason_to_stay_ended(task) or (job and is_complete(task))]
@@ -93,13 +105,19 @@ def _may_come(service: Service, snapshot: ProjectSnapshot, index: int | None) ->
 
 
 def _was_rolled_back(service: Service) -> bool:
-    """A rollback that a user asked for keeps a previous spec."""
+    """Returns whether the swarm has rolled the service's last update back by itself. A rollback that a user asked
+    for keeps a previous spec, and does not count.
+    """
     state = service.get("UpdateStatus", {}).get("State", "")
     return state.startswith("rollback") and "PreviousSpec" not in service
 
 
 def _require_version_of_files(client: Client, key: str, service: Service) -> None:
-    """After a rollback the old tasks have the present spec again. Only the files tell whether they are meant."""
+    """Raises CliError if a service that was rolled back differs from the project's files. Without files it only
+    warns.
+
+    After a rollback the old tasks have the present spec again, so only the files tell whether the user means them.
+    """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.move_in.record import moved_project
     from pyswarm.cli.deploy.planning.plan import Choices, Planner
@@ -117,6 +135,7 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
 
 
 def _only_old(key: str, service: Service) -> CliError:
+    """Returns the error for a service that runs only its old version, as its update has failed."""
     name, why = service["Spec"]["Name"], service["UpdateStatus"].get("Message", "")
     return CliError(
         f'service "{key}" does not run its new version: {why}. {quoted_command("pyswarm service ps", name)} '

@@ -19,14 +19,18 @@ process_options = together(
 
 
 def wants_tty(tty: bool | None, no_tty: bool) -> bool:
-    """Without an option, whether input and output are both a terminal: a pseudo-TTY would alter piped data."""
+    """Returns whether the command gets a pseudo-TTY. ``--no-tty`` wins over ``--tty``. Without either option,
+    input and output must both be a terminal, as a pseudo-TTY would alter piped data.
+    """
     if no_tty or tty is not None:
         return bool(tty) and not no_tty
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def variables(given: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """The values of options of the form ``NAME[=VALUE]``. A name alone takes the environment's, if it has one."""
+    """Returns the variables that options of the form ``NAME[=VALUE]`` set. A name alone takes its value from
+    ``environment``, and is left out if it is not set there.
+    """
     pairs = (text.partition("=") for text in given)
     return {
         name: value if equals else environment[name]

@@ -1,4 +1,6 @@
-"""The project that the options of ``pyswarm compose`` choose. The loader is imported late, as it brings PyYAML."""
+"""Loads the project that the options of ``pyswarm compose`` choose. The loader is imported late, as it brings
+PyYAML.
+"""
 
 import os
 from collections.abc import Sequence
@@ -13,7 +15,9 @@ from pyswarm.common.text import escaped
 
 
 def current_project(services: Sequence[str] = ()) -> Project:
-    """Loads the project and prints its warnings. With ``services``, it has only these and their dependencies."""
+    """Loads and returns the project, and prints its warnings. With ``services``, the project has only these
+    services and their dependencies.
+    """
     from pyswarm.cli.composefile.project.load import load_project
 
     project = load_project(_options()._replace(services=tuple(services)), os.environ)
@@ -22,7 +26,7 @@ def current_project(services: Sequence[str] = ()) -> Project:
 
 
 def project_name() -> str:
-    """The project's name, for which no file is needed if ``-p`` or the variable gives it."""
+    """Returns the project's name. No file is needed if ``-p`` or ``COMPOSE_PROJECT_NAME`` gives the name."""
     options = _options()
     if name := given_name(options.name, os.environ):
         return name
@@ -32,7 +36,11 @@ def project_name() -> str:
 
 
 def project_if_any(services: Sequence[str] = ()) -> Project | None:
-    """As ``current_project``; None if only a name is given, with which Compose too works without files."""
+    """Loads the project as ``current_project`` does, or returns None if the user has given only a name, with which
+    Docker Compose too works without files.
+
+    The name is that of ``-p`` without ``-f``, or that of ``COMPOSE_PROJECT_NAME`` if no project can be loaded.
+    """
     options = _options()
     if options.name and not options.files:
         return None

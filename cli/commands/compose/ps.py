@@ -118,7 +118,7 @@ def _row(project: str, service: Service, task: Task, snapshot: ProjectSnapshot, 
 
 
 def _idle_row(project: str, service: Service, no_trunc: bool) -> Row:
-    """Stands for the task that a scheduled job is going to get."""
+    """Returns the row for a scheduled job that is not running, which shows the time of its next run."""
     name, image = service["Spec"]["Name"], service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
     return {
         **dict.fromkeys(_COLUMNS, ""),
@@ -133,7 +133,9 @@ def _idle_row(project: str, service: Service, no_trunc: bool) -> Row:
 
 
 def container_state(task: Task) -> str:
-    """The task's state in the words that Compose has for containers."""
+    """Returns the task's state in the words that Docker Compose has for containers: created, restarting, running,
+    paused or exited.
+    """
     if has_ended(task):
         # A task that has failed is wanted until it is replaced, or until the restart policy gives up.
         is_retried = has_failed(task) and is_wanted_running(task)

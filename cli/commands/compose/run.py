@@ -80,7 +80,7 @@ def run(client: Client, service: str, words: tuple[str, ...], **options: Any) ->
 
 
 def _overrides(project: Project, words: tuple[str, ...], options: dict[str, Any]) -> dict[str, Any]:
-    """The keys of the service that the command line replaces."""
+    """Returns the keys of the service, with their values, that the command line sets for the job."""
     from pyswarm.cli.composefile.syntax.words import split_as_compose
 
     given = {"command": list(words), "user": options["user"], "working_dir": options["workdir"]}
@@ -95,7 +95,9 @@ def _overrides(project: Project, words: tuple[str, ...], options: dict[str, Any]
 
 
 def _may_attach(client: Client, with_input: bool) -> bool:
-    """Only admins attach to containers. Raises CliError for others, unless their command gets no input."""
+    """Returns whether the user is an admin, as only admins may attach to containers. Raises CliError if another
+    user wants to pass input to the command.
+    """
     is_admin = swarm_if_admin(client) is not None
     if with_input and not is_admin:
         raise CliError("passing input to a job needs the role admin: add --interactive=false")
@@ -105,8 +107,9 @@ def _may_attach(client: Client, with_input: bool) -> bool:
 def _create(
     client: Client, project: Project, job: "OneOffJob", options: dict[str, Any], *, is_attached: bool
 ) -> None:
-    """Creates the job and what it lacks of the project, and waits for its dependencies. Existing services stay as
-    they are."""
+    """Creates the one-off job and the parts of the project that it needs, and waits until its dependencies are up.
+    Existing services stay as they are.
+    """
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.deploy.applying.generated_secrets import generate_secrets
     from pyswarm.cli.deploy.move_in.record import moved_project
@@ -135,7 +138,9 @@ def _create(
 
 @contextmanager
 def _removed_afterwards(client: Client, name: str) -> Iterator[None]:
-    """Removes the job in any case, which stops a command that still runs."""
+    """Removes the job ``name`` and its copies of secrets and configs when the ``with`` block ends, also after an
+    error or a signal. That stops a command that still runs.
+    """
     from pyswarm.cli.deploy.one_off.copies import remove_copies
 
     def interrupt(number: int, _frame: object) -> None:

@@ -49,7 +49,9 @@ plan_options = together(
 
 
 class Selection(NamedTuple):
-    """A project with the selected services and their dependencies."""
+    """What ``up`` or ``diff`` acts on: the project with the selected services and their dependencies, its
+    translation to a stack, and the options that affect the plan.
+    """
 
     project: "Project"
     translation: "Translation"
@@ -57,7 +59,9 @@ class Selection(NamedTuple):
 
 
 def selected(client: Client, options: dict[str, Any]) -> Selection:
-    """Loads and translates the project as the values of ``plan_options`` say, and prints its notices."""
+    """Loads and translates the project as the values of ``plan_options`` say, prints its notices, and returns the
+    selection.
+    """
     from pyswarm.cli.deploy.move_in.record import moved_project
 
     selection = selection_of(moved_project(client, checked_project(options)), options)
@@ -76,14 +80,16 @@ def _print_ipv6_notice(client: "Client", translation: "Translation") -> None:
 
 
 def print_notices(client: "Client", translation: "Translation") -> None:
-    """Tells the user where the swarm adapts the project."""
+    """Prints the notices about where the swarm treats the project differently from Docker Compose."""
     for notice in translation.notices:
         click.echo(escaped(notice), err=True)
     _print_ipv6_notice(client, translation)
 
 
 def checked_project(options: dict[str, Any]) -> "Project":
-    """Loads the project with the selected services, and applies ``--scale``. This needs no swarm."""
+    """Checks the options, and returns the loaded project with the selected services and with ``--scale`` applied.
+    This needs no swarm.
+    """
     for flag in ("force_recreate", "always_recreate_deps"):
         if options[flag] and options["no_recreate"]:
             raise UsageError(f"--{flag.replace('_', '-')} and --no-recreate are incompatible")
@@ -95,7 +101,9 @@ def checked_project(options: dict[str, Any]) -> "Project":
 
 
 def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
-    """Translates a project whose mounts say where its data is, and reads the choices from the options."""
+    """Returns the project with its translation to a stack, and with the choices that the options make. If the
+    project has moved in, its mounts must already say where its data is.
+    """
     # Imported here, so that `--help` does not need PyYAML.
     from pyswarm.cli.composefile.cluster.translate import translate
     from pyswarm.cli.composefile.convert.names import service_name

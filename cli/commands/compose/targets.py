@@ -1,4 +1,4 @@
-"""The deployed services that a command such as ``stop`` acts on."""
+"""Selects the deployed services that a command such as ``stop`` acts on."""
 
 from __future__ import annotations
 
@@ -24,8 +24,11 @@ timeout_option = click.option(
 
 
 class SelectedServices(NamedTuple):
-    """``names`` are those in the swarm. ``missing`` are the selected services of the files that are not deployed.
-    ``files`` is None if only a project's name was given."""
+    """The deployed services that a command acts on, with a snapshot of their project.
+
+    ``names`` are the services' names in the swarm. ``missing`` are the keys of the selected services that are not
+    deployed. ``files`` is the loaded project, or None if only a project's name was given.
+    """
 
     project: str
     snapshot: ProjectSnapshot
@@ -35,11 +38,11 @@ class SelectedServices(NamedTuple):
 
     @property
     def services(self) -> list[Service]:
-        """The services of ``names``."""
+        """The selected services, as the snapshot has them."""
         return [self.snapshot.services[name] for name in self.names]
 
     def key_of(self, service: Service) -> str:
-        """The service's name in the files."""
+        """Returns the name that a deployed service has in the Compose files."""
         name = service["Spec"]["Name"]
         keys = self.files.all_services if self.files is not None else ()
         found = (key for key in keys if service_name(self.project, key) == name)
@@ -49,8 +52,11 @@ class SelectedServices(NamedTuple):
 def targets(
     client: Client, keys: Sequence[str], *, orphans: bool = False, one_offs: bool = False
 ) -> SelectedServices:
-    """The named services, or else those of the active profiles. ``orphans`` adds all others, and ``one_offs`` the
-    jobs of ``compose run``."""
+    """Returns the deployed services with these ``keys``, or without keys the services of the active profiles.
+
+    Without keys, ``orphans`` adds all other services of the project. ``one_offs`` adds the jobs that ``compose
+    run`` has made of the selected services. Raises CliError if ``compose up`` did not make the stack.
+    """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.deploy.current.ownership import is_foreign
     from pyswarm.common.docker.labels import ONE_OFF_LABEL

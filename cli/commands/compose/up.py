@@ -17,7 +17,8 @@ from pyswarm.cli.shared.output import warn
 if TYPE_CHECKING:
     from pyswarm.cli.deploy.history.lock import HeldProjectLock
 
-#: Scripts for Compose have these. They change output or questions that ``up`` does not have here.
+#: Options that are accepted and ignored, as scripts for Docker Compose have them. They change output that ``up``
+#: does not have here.
 _without_effect = together(
     *(
         click.option(*names, is_flag=True, hidden=True, expose_value=False)
@@ -145,8 +146,11 @@ def _locked_selection(
     move_in: bool,
     asks: bool,
 ) -> Iterator[tuple[Selection, "HeldProjectLock"]]:
-    """Yields what is to be deployed, and the project's lock. A move holds the lock from its first look at the
-    hosts to the end of its way back."""
+    """Takes the project's lock, and yields what is to be deployed together with the lock.
+
+    With ``move_in`` or ``live_paths``, the steps of the move surround the ``with`` block. A move holds the lock
+    from its first look at the hosts until it has finished or was undone.
+    """
     from pyswarm.cli.deploy.history.lock import project_lock
 
     if not move_in and not live_paths:

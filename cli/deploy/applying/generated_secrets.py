@@ -1,9 +1,9 @@
 """Creates the missing files of secrets that have ``x-pyswarm-generate``, so that a project needs no default
 password.
 
-A password that no deployment has used must not replace one that is in use. Until it is deployed, its file has a
-fixed modification time. Unlike a second file, that stays out of builds and repositories, and it is gone as soon as
-the user edits or replaces the file.
+A generated password is *unused* until a deployment has stored it in the swarm. An unused password must not replace
+a password that is in use. So the file of an unused password has a fixed modification time. Unlike a second file,
+that mark stays out of builds and repositories, and it is gone as soon as the user edits or replaces the file.
 """
 
 import json
@@ -31,15 +31,20 @@ from pyswarm.common.volumes.names import is_path, on_host
 _KEY = "x-pyswarm-generate"
 _PLACEHOLDER = "{password}"
 _PASSWORD_BYTES = 16
-#: In 2001, which every file system can store.
+#: The modification time that marks a password as unused. It is in 2001, which every file system can store.
 _UNUSED_MTIME_S = 1_000_000_000
-#: Unused as well, but a deployment has succeeded without it, so the project's data does not need another one.
+#: The modification time of an unused password without which a deployment has succeeded. So the project's data does
+#: not depend on an earlier password.
 _LEFT_OUT_MTIME_S = _UNUSED_MTIME_S + 60
 
 
 def generate_secrets(client: Client, project: Project) -> None:
-    """Raises ComposeError, before any file is written, if the swarm has such a secret already, or the data
-    of a project that is down: a new password would lock the services out of what the old one protects."""
+    """Writes a file with a random password for each secret that has ``x-pyswarm-generate`` and no file yet.
+
+    Raises ComposeError, before any file is written, if a file is missing or unused although the swarm has the
+    secret, or has the data of the project after a ``down``. A new password would lock the services out of what the
+    old password protects.
+    """
     unused = _still_unused(client, project)
     missing = {key: each for key, each in _generated(project).items() if not os.path.lexists(each.get("file", ""))}
     if not missing and not unused:
@@ -82,8 +87,10 @@ def generate_secrets(client: Client, project: Project) -> None:
 
 @contextmanager
 def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
-    """Around a deployment, after which the generated passwords count as used that the swarm has got. One that
-    selects services, or fails, may leave some out."""
+    """Wraps a deployment, and afterwards marks the generated passwords that the swarm has got as used.
+
+    A deployment that selects services, or fails, may leave some passwords unused.
+    """
     try:
         yield
     except BaseException:
@@ -98,20 +105,24 @@ def deploying_secrets(client: Client, project: Project) -> Iterator[None]:
 
 
 def _deployed_names(client: Client) -> set[str]:
+    """Returns the names of all secrets in the swarm."""
     return {secret["Spec"]["Name"] for secret in client.listed("secrets")}
 
 
 def _generated(project: Project) -> dict[str, Config]:
+    """Returns the project's secrets that have ``x-pyswarm-generate``, by their keys."""
     declared = project.model.get("secrets", {})
     return {key: each for key, each in declared.items() if _KEY in (project.position("secrets", key).data or ())}
 
 
 def _unused(project: Project) -> dict[str, Config]:
+    """Returns the generated secrets whose files are marked as never deployed, by their keys."""
     marks = (_UNUSED_MTIME_S, _LEFT_OUT_MTIME_S)
     return {key: secret for key, secret in _generated(project).items() if _mtime_s(secret) in marks}
 
 
 def _mtime_s(secret: Config) -> float | None:
+    """Returns the modification time of the secret's file, or None if the file cannot be found."""
     try:
         return os.stat(secret.get("file", "")).st_mtime
     except (OSError, ValueError):
@@ -119,7 +130,10 @@ def _mtime_s(secret: Config) -> float | None:
 
 
 def _still_unused(client: Client, project: Project) -> dict[str, Config]:
-    """Marks the files as used whose content the swarm has, and returns the other unused ones."""
+    """Returns the generated secrets, by their keys, whose passwords have never been deployed.
+
+    A file that is marked as unused although the swarm has its content is marked as used, and is not returned.
+    """
     unused, files = _unused(project), {}
     for key, secret in unused.items():
         # The deployment reports a file that cannot be read.
@@ -134,14 +148,18 @@ def _still_unused(client: Client, project: Project) -> dict[str, Config]:
 
 
 def _mark(path: str, mtime_s: int | None) -> None:
-    """None, the present time, marks the file as used."""
+    """Sets the file's modification time, which says whether its password was deployed. None sets the present time,
+    which marks the password as used. Errors are ignored.
+    """
     # A file that is read-only by now is compared with the swarm's secret each time.
     with suppress(OSError):
         os.utime(path, None if mtime_s is None else (mtime_s, mtime_s))
 
 
 def _volume_left(client: Client, project: str) -> str:
-    """One that ``down`` has kept, while it removed the secrets; empty if there is none."""
+    """Returns the name of a volume that ``down`` has left of the project while it removed the secrets; empty if
+    there is none, or if the project has services.
+    """
     if listed(client, "services", project):
         return ""
     volumes = client.get("/pyswarm/volumes", filters=json.dumps(filters_of(project)))["Volumes"]
@@ -149,7 +167,12 @@ def _volume_left(client: Client, project: str) -> str:
 
 
 def _path_left(client: Client, project: Project) -> str:
-    """Likewise a host's path. It has no label of the project, as several may write to it."""
+    """Returns a recorded path on a host, with the host's name, that the project would write to and that no service
+    uses now; empty if there is none, or if the project has services.
+
+    Such a path may hold data that ``down`` has left. It is found by the project's mounts and not by a label, as
+    several projects may write to one path.
+    """
     if listed(client, "services", project.name):
         return ""
     mounts = (mount for service in project.all_services.values() for mount in service.get("volumes", ()))
@@ -162,6 +185,7 @@ def _path_left(client: Client, project: Project) -> str:
 
 
 def _write(path: str, text: str) -> None:
+    """Creates the file of a generated secret, readable only by its owner, and marks it as unused."""
     os.makedirs(os.path.dirname(path), exist_ok=True)
     with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text.encode())

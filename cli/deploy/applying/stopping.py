@@ -19,17 +19,19 @@ if TYPE_CHECKING:
 _POLL_S = 0.1
 _SECOND_NS = 10**9
 _DEFAULT_GRACE_NS = 10 * _SECOND_NS
-#: Time for hosts to be told and to report, beyond the time that containers get to end.
+#: How long hosts get to learn of a stop and to report it, beyond the time that containers get to end.
 _REPORT_S = 60.0
 
 
 def request(client: Client, service: Service, verb: str, **query: str) -> None:
-    """Sends ``stop``, ``start``, ``signal`` or ``pull`` for a service. Raises Unsupported before release 0.4."""
+    """Sends the request ``verb`` (``stop``, ``start``, ``signal`` or ``pull``) for a service, and prints the
+    answer's warnings. Raises Unsupported before release 0.4.
+    """
     warn(client.post(f"/pyswarm/services/{service['ID']}/{verb}", **query))
 
 
 def progress(snapshot: ProjectSnapshot, tasks: Iterable[Task], word: str) -> None:
-    """Prints Compose's line for each task."""
+    """Prints a progress line as Docker Compose does for each task, such as ``Container shop_web.1 Stopping``."""
     for name in dict.fromkeys(map(snapshot.name, tasks)):
         note(f" Container {name} {word} ")
 
@@ -37,8 +39,9 @@ def progress(snapshot: ProjectSnapshot, tasks: Iterable[Task], word: str) -> Non
 def stop_services(
     client: Client, stack: str, before: ProjectSnapshot, names: Collection[str], timeout_s: int | None
 ) -> None:
-    """Stops the services, each once those that depend on it have ended. ``timeout_s`` replaces their grace
-    periods."""
+    """Stops the services ``names`` and waits for their tasks to end. Each service is stopped once the services
+    that depend on it have ended. ``timeout_s`` replaces their grace periods.
+    """
     for group in in_groups(names, before.services, reverse=True):
         stop_at_once(client, stack, before, group, timeout_s, ("Stopping", "Stopped"))
 
@@ -51,12 +54,17 @@ def stop_at_once(
     timeout_s: int | None,
     words: tuple[str, str],
 ) -> None:
-    """Returns when the tasks have ended, except on nodes that are down. ``words`` are printed before and after."""
+    """Stops the services ``names`` together, and waits until their tasks have ended. Tasks on nodes that are down
+    only get a warning.
+
+    The two ``words`` are printed for each task before and after the wait. Raises CliError if a task does not end
+    in time, or if another command starts a service again.
+    """
     services = [before.services[name] for name in names]
     for service in services:
         request(client, service, "stop", **({} if timeout_s is None else {"t": str(timeout_s)}))
         progress(before, before.running(service), words[0])
-    # A task with a domain first gets as long for its requests in flight.
+    # The grace period counts twice, as a task with a domain first gets as long to finish its requests in flight.
     until_s = time.monotonic() + _REPORT_S + 2 * max(timeout_s or 0, *map(_grace_s, services))
     while True:
         now = poll_snapshot(client, stack)
@@ -74,8 +82,12 @@ def stop_at_once(
 
 
 def stop_before_removal(client: Client, stack: str, names: Collection[str] | None, timeout_s: int | None) -> None:
-    """Stops these services, or all, in order: removing them ends all at once. Removing one after the other would
-    leave the protected path of a domain to the service of a shorter one."""
+    """Stops the services ``names``, or all for None, in the reverse order of their dependencies. Does nothing if
+    they have no dependencies and no ``timeout_s`` is given.
+
+    Removing the services would end all their tasks at once. Removing one after the other would leave the protected
+    path of a domain to the service of a shorter path.
+    """
     before = take_snapshot(client, stack)
     names = [name for name in before.services if names is None or name in names]
     if timeout_s is None and not any(dependencies_of(before.services[name]) for name in names):
@@ -97,7 +109,9 @@ def start_services(client: Client, before: ProjectSnapshot, names: Collection[st
 
 
 def _may_run(task: Task) -> bool:
-    """A task without a node is deleted once it is not wanted."""
+    """Returns whether the task's container runs or may still start. A task without a node does not count once it
+    is unwanted, as it is then deleted.
+    """
     return is_live(task) or (not has_ended(task) and rank(state_of(task)) >= rank("assigned"))
 
 

@@ -12,19 +12,20 @@ from pyswarm.cli.api.remote.address import parse_address
 from pyswarm.cli.deploy.builds.sources import BuildSource
 from pyswarm.cli.shared.errors import CliError
 
-#: Keys whose value, or each of whose values, is the value of a flag.
+#: The keys of a build section that map directly to a flag. A list gives the flag once for each value.
 _FLAGS = {
     "cache_from": "--cache-from", "cache_to": "--cache-to", "entitlements": "--allow", "network": "--network",
     "no_cache": "--no-cache", "no_cache_filter": "--no-cache-filter", "platforms": "--platform",
     "provenance": "--provenance", "pull": "--pull", "sbom": "--sbom", "shm_size": "--shm-size", "ssh": "--ssh",
     "target": "--target",
 }  # fmt: skip
-#: These could send the build to another engine than the command's.
+#: The environment variables that are not passed on, as they could send the build to another engine than the
+#: command's.
 _ENDPOINT_VARIABLES = ("DOCKER_CERT_PATH", "DOCKER_CONTEXT", "DOCKER_HOST", "DOCKER_TLS", "DOCKER_TLS_VERIFY")
 
 
 def is_usable() -> bool:
-    """Whether buildx is installed, and the user has not turned BuildKit off."""
+    """Returns whether buildx is installed, and the user has not turned BuildKit off."""
     if os.environ.get("DOCKER_BUILDKIT", "").lower() in ("0", "f", "false"):
         return False
     try:
@@ -34,7 +35,9 @@ def is_usable() -> bool:
 
 
 def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None:
-    """Lets buildx print its progress on standard error. Raises CliError."""
+    """Builds one image by running ``docker buildx build`` against the daemon at ``endpoint``. The progress goes to
+    standard error. Raises CliError if the build fails.
+    """
     environment = {name: value for name, value in os.environ.items() if name not in _ENDPOINT_VARIABLES}
     # Attestations have the time of the build, so each build from the cache would be another image.
     environment["BUILDX_NO_DEFAULT_ATTESTATIONS"] = "1"
@@ -57,7 +60,7 @@ def build(endpoint: DaemonEndpoint, source: BuildSource, *, quiet: bool) -> None
 
 
 def endpoint_flags(endpoint: DaemonEndpoint) -> list[str]:
-    """The flags with which ``docker`` reaches the same daemon."""
+    """Returns the flags with which ``docker`` connects to the daemon at ``endpoint``."""
     url, tls, _ = endpoint
     if url.startswith("ssh://") and not parse_address(url).path:
         url = url.rstrip("/") + DEFAULT_SOCKET
@@ -68,7 +71,7 @@ def endpoint_flags(endpoint: DaemonEndpoint) -> list[str]:
 
 
 def flags(source: BuildSource) -> Iterator[str]:
-    """The flags of ``docker buildx build``, except those of secrets."""
+    """Yields the flags of ``docker buildx build`` for a build, except the flags for secrets."""
     build, options = source.build, source.build.options
     yield f"--file={source.path or ('-' if source.content else options.get('dockerfile', 'Dockerfile'))}"
     for key, flag in _FLAGS.items():
@@ -88,7 +91,9 @@ def flags(source: BuildSource) -> Iterator[str]:
 
 
 def _secret_flag(name: str, source: str) -> str:
-    """buildx reads the value as a line of CSV, and a path may have commas."""
+    """Returns the ``--secret`` flag for one build secret. The value is quoted as CSV, because buildx reads it so
+    and a path may have commas.
+    """
     line = io.StringIO()
     csv.writer(line, lineterminator="").writerow([f"id={name}", source])
     return f"--secret={line.getvalue()}"

@@ -24,7 +24,7 @@ _REMEDY = "needs BuildKit: install docker with its buildx plugin on this machine
 
 
 def check(project: Project, source: BuildSource) -> None:
-    """Raises CliError for what only BuildKit can build."""
+    """Raises CliError if the build uses an option or Dockerfile syntax that only BuildKit supports."""
     options, keys = source.build.options, ("services", source.build.service, "build")
     for key in _BUILDKIT_KEYS:
         if options.get(key, "false") != "false":
@@ -40,7 +40,9 @@ def check(project: Project, source: BuildSource) -> None:
 
 
 def build(client: Client, source: BuildSource, *, quiet: bool) -> None:
-    """Prints the builder's output on standard error. Raises CliError."""
+    """Builds one image with the engine's classic builder, and prints the builder's output on standard error.
+    Raises CliError if the build fails.
+    """
 
     def write_body(send: Callable[[bytes], None]) -> None:
         if source.context:
@@ -58,7 +60,9 @@ def build(client: Client, source: BuildSource, *, quiet: bool) -> None:
 
 
 def _text(message: dict[str, Any]) -> str:
-    """The output of a step, or the state of a pull without its progress bars."""
+    """Returns the text to print for a message of the builder: the output of a step, or the state of a pull without
+    its progress bars.
+    """
     if "status" in message and not message.get("progress"):
         return ": ".join(filter(None, (message.get("id"), message["status"]))) + "\n"
     return str(message.get("stream", ""))
@@ -90,7 +94,9 @@ def _query(source: BuildSource) -> list[tuple[str, str]]:
 
 
 def _registry_header(source: BuildSource) -> dict[str, str]:
-    """The user's credentials for the registries of the base images, and for no others."""
+    """Returns the HTTP header with the user's credentials for the registries of the base images, and for no other
+    registry.
+    """
     addresses = {address_of(registry_of(image)) for image in source.dockerfile.images}
     found = {
         address: {**fields, "serveraddress": address} for address in addresses if (fields := credentials(address))

@@ -1,4 +1,4 @@
-"""The files of a build context, without those that ``.dockerignore`` excludes: their digest, and their archive."""
+"""Hashes and archives the files of a build context, without the files that ``.dockerignore`` excludes."""
 
 import hashlib
 import io
@@ -15,20 +15,23 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MIB, read_file
 
 IGNORE_FILE = ".dockerignore"
-#: The Dockerfile's name in an archive, as it may be inline, ignored, or outside the context.
+#: The Dockerfile's name in an archive. The Dockerfile is added separately, as it may be inline, ignored, or
+#: outside the context.
 ARCHIVED_DOCKERFILE = ".pyswarm.Dockerfile"
 _MAX_IGNORE_BYTES = MIB
 _CHUNK_BYTES = 1 << 16
 
 
 class BuildContext(NamedTuple):
-    """A directory, and the patterns of its ignore file."""
+    """The directory of a build context, with the patterns of the files that are ignored."""
 
     directory: Path
     patterns: tuple[str, ...]
 
     def digest(self) -> str:
-        """Changes with the names, permissions and content of the files, and not with their times or owners."""
+        """Returns a SHA-256 hash of the names, permissions and contents of the context's files. Times and owners
+        do not count.
+        """
         total = hashlib.sha256()
         # BuildKit reads only what the Dockerfile copies, so an unreadable file need not fail the build.
         for name, entry in self._entries(on_error=lambda _: None):
@@ -40,8 +43,9 @@ class BuildContext(NamedTuple):
         return total.hexdigest()
 
     def write_archive(self, dockerfile: bytes, send: Callable[[bytes], None]) -> None:
-        """Sends a tar archive in which root owns all files, as ``docker build`` does. Raises CliError for a file
-        that cannot be read."""
+        """Sends the context and the Dockerfile as a tar archive in which root owns all files, as ``docker build``
+        does. Raises CliError for a file that cannot be read.
+        """
         output = cast(IO[bytes], _Sender(send))
         with tarfile.open(fileobj=output, mode="w|", bufsize=_CHUNK_BYTES) as archive:
             for name, entry in self._entries(on_error=_unreadable):
@@ -55,7 +59,9 @@ class BuildContext(NamedTuple):
                 archive.addfile(info, io.BytesIO(content))
 
     def _entries(self, on_error: Callable[[OSError], None]) -> Iterator[tuple[str, os.DirEntry[str]]]:
-        """Files, directories and links with their relative paths, in a fixed order. Links are not followed."""
+        """Yields the relative path and the entry of each file, directory and link that is not ignored, in a fixed
+        order. Links are not followed.
+        """
         ignored = PatternMatcher(list(self.patterns))
         pending = [""]
         while pending:
@@ -75,7 +81,9 @@ class BuildContext(NamedTuple):
 
 
 def read_context(directory: Path, dockerfile: Path | None = None) -> BuildContext:
-    """A Dockerfile's own ignore file has precedence over the directory's. Raises CliError."""
+    """Returns the build context of a directory, with the patterns of its ignore file. The Dockerfile's own ignore
+    file has precedence over the directory's. Raises CliError if the ignore file cannot be read.
+    """
     own = [Path(f"{dockerfile}{IGNORE_FILE}")] if dockerfile else []
     for path in (*own, directory / IGNORE_FILE):
         try:
@@ -89,7 +97,9 @@ def read_context(directory: Path, dockerfile: Path | None = None) -> BuildContex
 
 
 def _patterns(content: bytes) -> tuple[str, ...]:
-    """Raises ValueError."""
+    """Returns the patterns in the content of an ignore file. Raises ValueError for content that Docker could not
+    use.
+    """
     # Docker would match nothing, and so put the files that were meant to stay out into the image.
     if b"\0" in content:
         raise ValueError("Docker reads it only as UTF-8: save it in that encoding")
@@ -120,7 +130,7 @@ def _add(archive: tarfile.TarFile, name: str, entry: os.DirEntry[str]) -> None:
                 archive.addfile(info, file)
             return
     except OSError as exc:
-        if exc.filename is None:  # the connection's
+        if exc.filename is None:  # The error is the connection's, and not the file's.
             raise
         _unreadable(exc)
     archive.addfile(info)
@@ -133,6 +143,6 @@ def _unreadable(exc: OSError) -> None:
 
 
 class _Sender(NamedTuple):
-    """All that ``tarfile`` needs of a stream."""
+    """A stream with only a ``write`` function, which is all that ``tarfile`` needs to write an archive."""
 
     write: Callable[[bytes], None]

@@ -1,4 +1,6 @@
-"""What must be known of a Dockerfile before it is built: its base images, and which builder it needs. Pure."""
+"""Finds what must be known of a Dockerfile before it is built: its base images, and which builder it needs.
+Pure.
+"""
 
 import math
 import re
@@ -23,20 +25,23 @@ _FIRST_ENGINE = {
     **dict.fromkeys(("ADD --exclude", "COPY --exclude"), (28, 5)),
     **dict.fromkeys(("COPY --parents", "RUN --security"), (29, 0)),
 }
-#: BuildKit sets these arguments. With the classic builder they would be empty.
+#: Matches the platform arguments that BuildKit sets. With the classic builder they would be empty.
 _PLATFORM_ARG = re.compile(r"\b(?:BUILD|TARGET)(?:PLATFORM|OS|ARCH|VARIANT)\b")
 _NAMES_FRONTEND = re.compile(r"(?:#\s*\w+\s*=.*\n)*?#\s*syntax\s*=", re.IGNORECASE)
 _OTHER_FRONTEND = re.compile(r"#\s*syntax\s*=\s*(?!\s|(?:docker\.io/)?docker/dockerfile\b)", re.IGNORECASE)
-#: For expanding the arguments that may name a base image. A step takes about as long as making one character.
+#: The most work that may go into expanding the arguments that may name a base image. A step takes about as long as
+#: making one character.
 MAX_EXPANSION_STEPS = 4_000_000
 _VARIABLE = re.compile(r"\$\{?(\d+|\w+)")
 _WITH_PATTERN = re.compile(r"\$\{(\w+)(//|[/#%])")
-#: With nothing inside that could hide its end, or be expanded.
+#: Matches a replacement ``${NAME//a/b}`` with nothing inside that could hide its end, or be expanded.
 _PLAIN_PATTERN = re.compile(r"""\$\{\w+//[^${}\\`'"]*\}""")
 
 
 class ExpandsTooFar(Exception):
-    """A few lines of a Dockerfile can stand for gigabytes, here and in the builder."""
+    """Raised if expanding a Dockerfile's arguments would exceed ``MAX_EXPANSION_STEPS``. A few lines can expand to
+    gigabytes, here and in the builder.
+    """
 
     def __init__(self, line: int) -> None:
         super().__init__(
@@ -46,15 +51,19 @@ class ExpandsTooFar(Exception):
 
 
 class Feature(NamedTuple):
-    """Syntax that not every builder has."""
+    """A use of Dockerfile syntax that not every builder supports, with its line number."""
 
     line: int
     name: str
 
 
 class Dockerfile(NamedTuple):
-    """``images`` are those that it starts or copies from, with their tags. ``recent`` is the syntax that older
-    engines lack, and ``names_frontend`` says whether it has a ``# syntax`` line."""
+    """What the analysis of a Dockerfile has found.
+
+    ``images`` are the images that it starts or copies from, with their tags. ``needs_buildkit`` is the first
+    syntax that the classic builder lacks. ``recent`` is the syntax that older engines lack, and ``names_frontend``
+    says whether the Dockerfile has a ``# syntax`` line.
+    """
 
     images: tuple[str, ...] = ()
     needs_buildkit: Feature | None = None
@@ -62,7 +71,9 @@ class Dockerfile(NamedTuple):
     names_frontend: bool = False
 
     def too_recent_for(self, engine_version: str) -> Feature | None:
-        """The first syntax that an engine of this version may not know."""
+        """Returns the first syntax of the Dockerfile that an engine of this version may not know; None if there is
+        none, or the version cannot be read.
+        """
         if (numbers := re.match(r"(\d+)\.(\d+)", engine_version)) is None:
             return None
         release = int(numbers[1]), int(numbers[2])
@@ -70,8 +81,11 @@ class Dockerfile(NamedTuple):
 
 
 def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
-    """Reads the stages up to ``target``. Syntax errors are left to the builder, which reports them. Raises
-    ExpandsTooFar."""
+    """Returns the base images and the special syntax of a Dockerfile's stages up to ``target``, given the build's
+    ``args``.
+
+    A Dockerfile with syntax errors gives an empty result, as the builder reports the errors. Raises ExpandsTooFar.
+    """
     text = content.decode("utf-8-sig", "replace")
     if _OTHER_FRONTEND.match(text):
         return Dockerfile(needs_buildkit=Feature(1, "# syntax"))
@@ -92,6 +106,7 @@ def _stage_name(instruction: DockerfileInstruction) -> str:
 
 
 def _up_to(instructions: list[DockerfileInstruction], target: str) -> Iterator[DockerfileInstruction]:
+    """Yields the instructions up to the end of the stage ``target``, or all if ``target`` is empty."""
     stage = ""
     for instruction in instructions:
         if instruction.name == "FROM":
@@ -102,6 +117,9 @@ def _up_to(instructions: list[DockerfileInstruction], target: str) -> Iterator[D
 
 
 def _images(instructions: list[DockerfileInstruction], args: Mapping[str, str], escape: str) -> Iterator[str]:
+    """Yields the images that ``FROM`` and ``--from`` name, with their arguments expanded. Earlier stages and
+    ``scratch`` are left out.
+    """
     values: dict[str, str] = {}
     spent_steps = 0
 
@@ -127,7 +145,9 @@ def _images(instructions: list[DockerfileInstruction], args: Mapping[str, str], 
 
 
 def _most_steps(word: str, values: Mapping[str, str]) -> int:
-    """An upper bound for expanding the word. The lexer cannot be stopped once it has begun."""
+    """Returns an upper bound for the work of expanding the variables in ``word``. The bound is needed beforehand,
+    as the lexer cannot be stopped once it has begun.
+    """
     texts = [word, *(values.get(name, "") for name in _VARIABLE.findall(word))]
     chars = sum(map(len, texts))
     patterns = _WITH_PATTERN.findall(word)
@@ -144,12 +164,16 @@ def _most_steps(word: str, values: Mapping[str, str]) -> int:
 
 
 def _syntax(instruction: DockerfileInstruction) -> Iterator[str]:
+    """Yields the names of the optional syntax that an instruction uses: a here-document, and each flag."""
     if instruction.heredocs:
         yield f"{instruction.name} {_HEREDOC}"
     yield from (f"{instruction.name} {flag.partition('=')[0]}" for flag in instruction.flags)
 
 
 def _features(instruction: DockerfileInstruction, args: Mapping[str, str]) -> Iterator[str]:
+    """Yields the names of what an instruction uses that the classic builder lacks: here-documents, newer flags,
+    and platform arguments that ``args`` does not set.
+    """
     name = instruction.name
     if instruction.heredocs:
         yield f"{name} {_HEREDOC}"

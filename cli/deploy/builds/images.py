@@ -18,20 +18,26 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.common.ids import new_id
 
 _DIGEST_CHARS = 16
-#: Leaves room for the digest in the 128 characters of a tag.
+#: How much of an image's tag goes into its source tag. That leaves room for the digest in the 128 characters of a
+#: tag.
 _MAX_TAG_CHARS = 100
 _POLL_S = 0.2
 
 
 def outdated(client: Client, project: Project) -> list[Build]:
-    """The builds that ``build_images`` would run."""
+    """Returns the builds that ``build_images`` would run. Images that it would fetch from another host are left
+    out.
+    """
     lacking = _outdated(client, project, read_sources(project, builds_of(project)))
     return [source.build for source, key in lacking if not key]
 
 
 def build_images(client: Client, project: Project, force: bool = False, quiet: bool = False) -> list[str]:
-    """Builds the images that are outdated, or with ``force`` all. Returns the names of those that are new on the
-    manager. Raises CliError."""
+    """Builds the project's images that are outdated, or with ``force`` all. An image that another host has built
+    from the same sources is fetched instead.
+
+    Returns the names of the images that were built or fetched. Raises CliError.
+    """
     sources = read_sources(project, builds_of(project))
     if force:
         return run_builds(client, project, sources, quiet=quiet)
@@ -73,8 +79,12 @@ def run_builds(client: Client, project: Project, sources: list[BuildSource], *, 
 
 
 def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: bool) -> str:
-    """What to do if the Dockerfile has syntax that the engine is too old for; else empty. BuildKit downloads the
-    frontend that a ``# syntax`` line names, and the classic builder ignores that line."""
+    """Returns the advice for a Dockerfile whose syntax the engine is too old for; empty if the engine is recent
+    enough.
+
+    The result is also empty if buildx is used and the Dockerfile has a ``# syntax`` line. BuildKit downloads the
+    frontend that such a line names, and the classic builder ignores the line.
+    """
     feature = source.dockerfile.too_recent_for(engine_version)
     if feature is None or (has_buildx and source.dockerfile.names_frontend):
         return ""
@@ -87,8 +97,11 @@ def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: b
 
 
 def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> bool:
-    """Gives this manager the build that services run, as if it had been made here. Building it again would
-    replace their tasks. Returns False if it does not arrive."""
+    """Copies the image build ``key`` from another host to this manager, and tags it as if it had been built here.
+    Returns False if the image does not arrive.
+
+    Services run that build, and building the image again would replace their tasks.
+    """
     image = source.build.image
     if not quiet:
         print(f"Fetching {image}, which was built on another host", file=sys.stderr, flush=True)
@@ -102,8 +115,12 @@ def _fetch(client: Client, source: BuildSource, key: str, *, quiet: bool) -> boo
 
 
 def _remove_source_tags(client: Client, image: str, local: Mapping[str, Any]) -> None:
-    """While an image has its name, this only untags it. Afterwards it would delete the build that a rollback
-    needs."""
+    """Removes the tags that record from which sources the manager's ``image`` was built. ``local`` are the
+    manager's images by tag.
+
+    Call it before a new build takes the image's name. Afterwards, removing the last tag would delete the build
+    that a rollback needs.
+    """
     for tag in local.get(image, {}).get("RepoTags", ()):
         if tag.startswith(_tag_prefix(image)):
             client.delete(f"/images/{tag}")
@@ -115,7 +132,7 @@ def _add_source_tag(client: Client, source: BuildSource) -> None:
 
 
 def source_tag(source: BuildSource) -> str:
-    """The second name of an image that was built from this source."""
+    """Returns the second name, ``NAME:TAG-source-DIGEST``, that marks an image as built from this source."""
     return _tag_prefix(source.build.image) + source.digest[:_DIGEST_CHARS]
 
 
@@ -125,7 +142,11 @@ def _tag_prefix(image: str) -> str:
 
 
 def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> list[tuple[BuildSource, str]]:
-    """The sources whose images are outdated, each with the key of a service's build from it, if a node has one."""
+    """Returns the sources whose images must be built or fetched.
+
+    Each source comes with the key of a build from that source which a service runs and which can be fetched, or
+    with an empty key if the image must be built.
+    """
 
     def is_forced(source: BuildSource) -> bool:
         return bool(project.model["services"].get(source.build.service, {}).get("pull_policy") == "build")
@@ -143,7 +164,9 @@ def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> l
 
 
 def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: list[Any]) -> bool:
-    """Whether the image that the swarm would select, this manager's or else the newest, is from this source."""
+    """Returns whether the image that the swarm would select, this manager's or else the newest on any node, was
+    built from this source.
+    """
     image = source.build.image
     tagged = [found for found in everywhere if image in found["RepoTags"]]
     current = {found["Pyswarm"]["Key"] for found in tagged if source_tag(source) in found["RepoTags"]}
@@ -153,7 +176,9 @@ def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: 
 
 
 def _local_images(client: Client) -> dict[str, Any]:
-    """The images of the manager's engine, by each of their tags."""
+    """Returns the images of the manager's engine, by each of their tags. Raises CliError unless the user is an
+    admin.
+    """
     try:
         images = client.get("/images/json")
     except DaemonError as exc:

@@ -16,13 +16,17 @@ from pyswarm.cli.shared.errors import CliError
 from pyswarm.cli.shared.input_files import MIB, read_file
 
 _MAX_DOCKERFILE_BYTES = 4 * MIB
-#: These have paths of the client, or do not change the image. Contexts and Dockerfiles count by their content.
+#: The build options that the digest leaves out, as they have paths of the client or do not change the image.
+#: Contexts and Dockerfiles count by their content.
 _NOT_IN_DIGEST = ("context", "dockerfile", "additional_contexts", "secrets", "ssh", "cache_from", "cache_to")
 
 
 class BuildSource(NamedTuple):
-    """A build with its input. ``context`` is None for a URL, which the engine fetches. ``path`` is None unless
-    the Dockerfile is a local file. ``digest`` covers all input but base images from outside the project."""
+    """A build with its input: the context, and the Dockerfile's path, content and analysis.
+
+    ``context`` is None for a URL, which the engine fetches. ``path`` is None unless the Dockerfile is a local
+    file. ``digest`` covers all input but base images from outside the project.
+    """
 
     build: Build
     context: BuildContext | None
@@ -33,7 +37,11 @@ class BuildSource(NamedTuple):
 
 
 def read_sources(project: Project, builds: list[Build]) -> list[BuildSource]:
-    """These builds, each after the project's builds whose images it uses. Raises CliError for missing input."""
+    """Reads the input of the ``builds``, and of the project's builds whose images they use. Returns the sources in
+    the order in which they must be built, each with its digest.
+
+    Raises CliError for missing input, and for images that are built from each other.
+    """
     sources: dict[str, BuildSource] = {}
     pending = list(builds)
     while pending:
@@ -57,7 +65,9 @@ def read_sources(project: Project, builds: list[Build]) -> list[BuildSource]:
 
 
 def with_options(source: BuildSource, options: dict[str, Any], args: dict[str, str]) -> BuildSource:
-    """Applies the command line. The digest stays, so that ``up`` deploys this build instead of replacing it."""
+    """Returns the source with the ``options`` and build ``args`` of the command line. The digest stays, so that
+    ``up`` deploys this build instead of replacing it.
+    """
     build = source.build._replace(options={**source.build.options, **options, "args": source.build.args | args})
     return source._replace(build=build, dockerfile=_analyzed(build, source.content))
 
@@ -89,7 +99,9 @@ def _read(project: Project, build: Build) -> BuildSource:
 
 
 def _dockerfile_path(directory: Path, name: str) -> Path:
-    """Docker also finds the default name in lower case."""
+    """Returns the path of the Dockerfile ``name`` in a directory. As with Docker, the default name is also found
+    in lower case.
+    """
     lower = directory / "dockerfile"
     return (
         lower if name == "Dockerfile" and not (directory / name).exists() and lower.exists() else directory / name
@@ -97,13 +109,18 @@ def _dockerfile_path(directory: Path, name: str) -> Path:
 
 
 def _bases(source: BuildSource) -> list[str]:
-    """A Dockerfile that starts from its own image's name extends the registry's."""
+    """Returns the images that a build uses as bases or additional contexts. The build's own image is left out: a
+    Dockerfile that starts from that name extends the registry's image.
+    """
     contexts = source.build.options.get("additional_contexts", {}).values()
     images = (*source.dockerfile.images, *(context.removeprefix("docker-image://") for context in contexts))
     return [image for image in images if image != source.build.image]
 
 
 def _digest(source: BuildSource, bases: list[str], digest_of: Callable[[BuildContext], str]) -> str:
+    """Returns a hash of a build's options, contexts and Dockerfile, and of the digests of its ``bases`` in the
+    project.
+    """
     options = source.build.options
     parts = [
         {name: value for name, value in options.items() if name not in _NOT_IN_DIGEST},

@@ -1,4 +1,4 @@
-"""The order of deployed services, by their ``depends_on``. Pure."""
+"""Orders deployed services by their ``depends_on``. Pure."""
 
 from __future__ import annotations
 
@@ -11,13 +11,17 @@ if TYPE_CHECKING:
 
 
 def dependencies_of(service: Service) -> dict[str, str]:
-    """The conditions that the service waits for, by the names of the other services."""
+    """Returns the names of the services that this service depends on, each with the condition that it waits
+    for.
+    """
     given = service["Spec"].get("Pyswarm", {}).get("DependsOn", ())
     return {each["Service"]: each.get("Condition", "started") for each in given}
 
 
 def with_dependencies(names: Iterable[str], services: Mapping[str, Service]) -> list[str]:
-    """These of ``services`` and all that they depend on, by name."""
+    """Returns the sorted ``names`` together with the names of all their direct and indirect dependencies. Names
+    that are not in ``services`` are left out.
+    """
     found, waiting = set(), list(names)
     while waiting:
         if (name := waiting.pop()) in services and name not in found:
@@ -29,8 +33,11 @@ def with_dependencies(names: Iterable[str], services: Mapping[str, Service]) -> 
 def in_groups(
     names: Collection[str], services: Mapping[str, Service], *, reverse: bool = False
 ) -> list[list[str]]:
-    """``names`` in groups, each after those with its dependencies, or with ``reverse`` after those that depend on
-    it. Dependencies through other ``services`` count too. The managers refuse cycles."""
+    """Splits ``names`` into groups, so that each service comes in a later group than its dependencies, or with
+    ``reverse`` in an earlier group.
+
+    Dependencies through other ``services`` count too. There are no cycles, as the managers refuse them.
+    """
     sorter = TopologicalSorter(dict.fromkeys(services, ()))
     for name, service in services.items():
         for other in dependencies_of(service).keys() & services.keys():

@@ -15,7 +15,11 @@ if TYPE_CHECKING:
 
 
 def deployed_services(client: Client, project: str, names: Sequence[str] = ()) -> dict[str, Service]:
-    """The services with these names, or else all, by their short names. Raises CliError for a missing one."""
+    """Returns the project's services with these ``names``, or all if none is given, by their names without the
+    project's prefix.
+
+    Raises CliError if a named service is missing, or the project has no services.
+    """
     services = {service["Spec"]["Name"]: service for service in listed(client, "services", project)}
     if not services:
         raise CliError(f"project {project} has no services in the swarm: start it with 'pyswarm compose up'")

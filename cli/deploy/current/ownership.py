@@ -1,4 +1,4 @@
-"""Which services of a stack belong to a project. Pure."""
+"""Decides which services of a stack belong to a Compose project. Pure."""
 
 from __future__ import annotations
 
@@ -12,13 +12,17 @@ if TYPE_CHECKING:
 
 
 def is_foreign(services: Mapping[str, Service], wanted: Collection[str] = ()) -> bool:
-    """Whether ``compose up`` made none of a stack's ``services``, or not all of those that it would change."""
+    """Returns whether ``compose up`` must leave a stack alone: the stack has ``services`` and ``up`` made none of
+    them, or ``up`` did not make one of those that it would change (``wanted``).
+    """
     others = {name for name, service in services.items() if PROJECT_LABEL not in service["Spec"]["Labels"]}
     return bool(others) and (others == services.keys() or not others.isdisjoint(wanted))
 
 
 def orphans(services: Mapping[str, Service], defined: Collection[str]) -> list[Service]:
-    """The services that the project's files no longer define. Those of ``compose run`` never were defined."""
+    """Returns the services that the project's files no longer define. The jobs of ``compose run`` do not count, as
+    the files never defined them.
+    """
     return [
         service
         for name, service in sorted(services.items())

@@ -1,4 +1,6 @@
-"""Sidecars among deployed services, and their owners. Pure."""
+"""Relates deployed sidecars to their owners. A sidecar runs in the network namespace of another service, its
+owner. Pure.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +17,16 @@ if TYPE_CHECKING:
 
 
 def owners(services: Mapping[str, Service]) -> set[str]:
-    """The names of the services that have a sidecar other than a job."""
+    """Returns the names of the services whose network namespace another service uses. Sidecars that are jobs do
+    not count.
+    """
     return {_owner_of(each) for each in services.values() if not is_job(mode_of(each["Spec"]))} - {""}
 
 
 def why_blocked(service: Service, services: Mapping[str, Service], starting: Collection[str] = ()) -> str:
-    """Why a sidecar cannot start before the user acts; empty if it can. ``starting`` are about to be started."""
+    """Returns why a sidecar cannot start, with the command that helps: its owner is stopped or removed. The result
+    is empty for any other service. Owners in ``starting`` are about to be started, and do not block.
+    """
     owner = _owner_of(service)
     if not owner or owner in starting or (owner in services and not is_stopped(services[owner])):
         return ""
@@ -30,4 +36,5 @@ def why_blocked(service: Service, services: Mapping[str, Service], starting: Col
 
 
 def _owner_of(service: Service) -> str:
+    """Returns the name of the service whose network namespace this service uses; empty if it is no sidecar."""
     return service["Spec"]["TaskTemplate"].get("Pyswarm", {}).get("NetworkService", "")

@@ -1,4 +1,4 @@
-"""The services and tasks of a project at one moment."""
+"""Reads the services and tasks that a project has at one moment."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ if TYPE_CHECKING:
 
 
 class ProjectSnapshot(NamedTuple):
-    """Services by their names in the swarm, tasks by their service's id, and nodes by id. ``up_to_date`` has the
-    ids of the tasks that match their service's spec."""
+    """A project's services and tasks, and the swarm's nodes, at one moment.
+
+    Services are keyed by their names in the swarm, tasks by their service's id, and nodes by id. ``up_to_date``
+    has the ids of the tasks that match their service's spec.
+    """
 
     services: dict[str, Service]
     tasks: dict[str, list[Task]]
@@ -26,26 +29,32 @@ class ProjectSnapshot(NamedTuple):
     nodes: dict[str, Node]
 
     def tasks_of(self, service: Service) -> list[Task]:
-        """All tasks of a service that are on record, oldest first."""
+        """Returns all tasks of a service that are on record, oldest first."""
         return self.tasks.get(service["ID"], [])
 
     def current_tasks(self, service: Service) -> list[Task]:
-        """Those of the present spec and, for a job, of its present run."""
+        """Returns the service's tasks that have its present spec and, for a job, belong to its present run. Tasks
+        that have ended are included.
+        """
         run = _run_of(service.get("JobStatus") or {})
         return [task for task in self.tasks_of(service) if task["ID"] in self.up_to_date and _run_of(task) == run]
 
     def is_lost(self, task: Task) -> bool:
-        """Whether the task's node is down or removed, so that its state says nothing."""
+        """Returns whether the task's node is down or removed, so that the task's state cannot be trusted."""
         node = self.nodes.get(task.get("NodeID", ""))
         return "NodeID" in task and (node is None or node["Status"]["State"] == "down")
 
     def name(self, task: Task) -> str:
-        """``shop_web.2``, or ``shop_agent.h2`` for the task of a global service."""
+        """Returns the task's name for users: ``shop_web.2``, or ``shop_agent.h2`` for a global service's task on
+        the node h2.
+        """
         service, _, slot = name_of(task).rpartition(".")
         return f"{service}.{self.hostname(task) if slot == task.get('NodeID') else slot}"
 
     def latest(self, service: Service) -> list[Task]:
-        """The tasks that have not ended, and the last one of each other slot."""
+        """Returns the service's tasks that have not ended, and the last task of each slot that has no such task,
+        sorted by name.
+        """
         tasks = self.tasks_of(service)
         live = [task for task in tasks if not has_ended(task)]
         last, taken = {slot_of(task): task for task in tasks}, {slot_of(task) for task in live}
@@ -53,11 +62,11 @@ class ProjectSnapshot(NamedTuple):
         return sorted(found, key=lambda task: natural(self.name(task)))
 
     def running(self, service: Service) -> list[Task]:
-        """The tasks whose containers run, by name."""
+        """Returns the service's tasks whose containers run on nodes that are not down, sorted by name."""
         return [task for task in self.latest(service) if has_process(task) and not self.is_lost(task)]
 
     def hostname(self, task: Task) -> str:
-        """The name of the task's node; empty if it has none."""
+        """Returns the name of the task's node; empty if the task has no node."""
         node = self.nodes.get(task.get("NodeID", ""))
         return "" if node is None else node["Spec"].get("Name") or node["Description"]["Hostname"]
 
@@ -68,14 +77,15 @@ def take_snapshot(client: Client, stack: str) -> ProjectSnapshot:
 
 
 def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapshot:
-    """The state of the services and tasks that match ``filters``."""
+    """Returns a snapshot of the services and tasks that match ``filters``, and of all nodes."""
     tasks: dict[str, list[Task]] = defaultdict(list)
     for task in sorted(
         client.listed("tasks", filters), key=lambda task: (parse_time(task["CreatedAt"]), task["ID"])
     ):
         tasks[task["ServiceID"]].append(task)
     up_to_date = {task["ID"] for task in client.listed("tasks", {**filters, "_up-to-date": ["true"]})}
-    # Read after the tasks: once a rollback has made the old tasks up to date again, its status is seen too.
+    # The services are read after the tasks: once a rollback has made the old tasks up to date again, its status is
+    # seen too.
     services = {service["Spec"]["Name"]: service for service in client.listed("services", filters)}
     return ProjectSnapshot(
         services, dict(tasks), up_to_date, {node["ID"]: node for node in client.listed("nodes")}
@@ -83,9 +93,12 @@ def snapshot_of(client: Client, filters: dict[str, list[str]]) -> ProjectSnapsho
 
 
 def poll_snapshot(client: Client, stack: str) -> ProjectSnapshot:
-    """As ``take_snapshot``, for a command that waits: it outlasts an election."""
+    """Returns a snapshot of the stack, and retries for some time while no manager answers. So a command that waits
+    outlasts an election.
+    """
     return asked_again(lambda: take_snapshot(client, stack), lambda text: note(f"manager: {text}"))
 
 
 def _run_of(obj: Task | JobStatus) -> int:
+    """Returns the number of the job's run that a task or a job status belongs to; 0 if the service is no job."""
     return (obj.get("JobIteration") or {}).get("Index", 0)

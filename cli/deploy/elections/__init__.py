@@ -1,1 +1,3 @@
-"""Lets a deployment outlive an election: how to find out, for each kind of change, whether it was stored."""
+"""Lets a deployment outlive a leader election: finds out, for each kind of change, whether a request that got no
+answer was stored.
+"""

@@ -15,10 +15,11 @@ _ENGINE = f"(?:/pyswarm/nodes/{_NAME}/engine)?"
 
 
 def _harmless_twice(_client: Client, _change: ChangeRequest) -> ResendCheck:
+    """Returns the check for a change that may simply be sent again, as making it twice does no harm."""
     return ResendCheck()
 
 
-#: Patterns of a method and a path. The first match counts.
+#: Patterns for a request's method and path, each with the check for such requests. The first match counts.
 _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] = (
     ("DELETE .*", objects.ObjectRemoval),
     ("POST /(services|networks|secrets|configs)/create", objects.Creation),
@@ -40,11 +41,14 @@ _CHECKS: tuple[tuple[str, Callable[[Client, ChangeRequest], ResendCheck]], ...] 
 
 
 def outlast_elections(client: Client) -> None:
-    """Has the client wait for a new leader, and continue with the request that was left without an answer."""
+    """Makes the client wait for a new leader when an election leaves a request without an answer, and then
+    continue with that request.
+    """
     client.resend_with(_check_of)
 
 
 def _check_of(client: Client, change: ChangeRequest) -> ResendCheck | None:
+    """Returns a new check for the change, or None if the table has no check for such a request."""
     for pattern, make_check in _CHECKS:
         if re.fullmatch(pattern, f"{change.method} {change.path}"):
             return make_check(client, change)

@@ -1,4 +1,4 @@
-"""Checks for the changes of services, networks, secrets, configs and baselines.
+"""Finds out whether an unanswered change of a service, network, secret, config or baseline was stored.
 
 The leader refuses a second creation for its name, and a second update for its version. So these changes are sent
 again, and the checks find out whether the first attempt or somebody else has caused the refusal.
@@ -21,6 +21,8 @@ Spec = Mapping[str, Any]
 
 
 class _ObjectCheck(ResendCheck):
+    """The base of the checks for a request that changes one object."""
+
     def __init__(self, client: Client, change: ChangeRequest) -> None:
         self._client, self._change = client, change
 
@@ -29,20 +31,26 @@ class _ObjectCheck(ResendCheck):
         return self._client.get(self._change.path.removesuffix("/update"))
 
     def _with_version_of(self, found: Any) -> ChangeRequest:
+        """Returns the change with the present version of the object ``found`` in its query."""
         query = {**dict(self._change.query), "version": str(found["Version"]["Index"])}
         return self._change._replace(query=list(query.items()))
 
 
 class ObjectRemoval(_ObjectCheck):
-    """An object that is gone has been removed."""
+    """Checks whether an unanswered removal was stored. It was if the repeated request no longer finds the
+    object.
+    """
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> Stored | None:
         return Stored() if was_resent and refusal.status == HTTPStatus.NOT_FOUND else None
 
 
 class Creation(_ObjectCheck):
-    """An object was created if it exists with the name and the labels that were sent, which include its stack. A
-    service must have the whole spec."""
+    """Checks whether an unanswered request has created its object.
+
+    It has if an object exists with the name and the labels that were sent, which include its stack. A service must
+    have the whole spec.
+    """
 
     def before_resend(self) -> Stored | None:
         kind, sent = self._change.path.split("/")[1], self._change.body
@@ -60,8 +68,11 @@ class Creation(_ObjectCheck):
 
 
 class ServiceUpdate(_ObjectCheck):
-    """An update was stored if the service has its spec, or has been rolled back from it. Every update runs a job,
-    also with the spec that the job has already, so a job's update was stored if the job has a new run."""
+    """Checks whether an unanswered update of a service was stored.
+
+    It was if the service has the spec that was sent, or has been rolled back from that spec. Every update runs a
+    job, also with the spec that the job has already, so a job must have a new run too.
+    """
 
     def __init__(self, client: Client, change: ChangeRequest) -> None:
         super().__init__(client, change)
@@ -92,8 +103,11 @@ class ServiceUpdate(_ObjectCheck):
         return None
 
     def _lacks_new_build(self) -> bool:
-        """Returns whether the leader's own update has got ahead of one that brings a new build of the image. The
-        spec does not show the build."""
+        """Returns whether the service still lacks the new build of its image that this update was to bring.
+
+        That happens if the leader's own update for new secrets and configs came first. The spec does not show the
+        build.
+        """
         from pyswarm.cli.deploy.planning.contents import compare_contents
 
         sent = self._change.body
@@ -104,8 +118,11 @@ class ServiceUpdate(_ObjectCheck):
 
 
 class FileUpdate(_ObjectCheck):
-    """A secret's content cannot be read. But the same content makes no further version of a secret or config, so
-    the update is sent again with the present version."""
+    """Sends an unanswered update of a secret or config again with the present version, if the leader refuses the
+    old version.
+
+    A secret's content cannot be read to check the first attempt, but the same content makes no further version.
+    """
 
     def after_refusal(self, refusal: DaemonError, *, was_resent: bool) -> ChangeRequest | None:
         if was_resent and refusal.code == UpdateOutOfSequence.code:
@@ -114,7 +131,9 @@ class FileUpdate(_ObjectCheck):
 
 
 class BaselineUpdate(_ObjectCheck):
-    """A volume's baseline was stored if it has the content that was sent."""
+    """Checks whether an unanswered update of a volume's baseline was stored, by comparing the stored content with
+    what was sent. The baseline records which files were sent to the volume.
+    """
 
     def before_resend(self) -> Stored | None:
         content = self._client.get(self._change.path).get("Content", "")
@@ -142,7 +161,7 @@ def _specs_given(service: Any) -> list[Spec]:
 
 
 def _is_same(client: Client, stored: Spec, sent: Spec) -> bool:
-    """Returns whether a stored spec of a service is what sending the other spec results in."""
+    """Returns whether a service's ``stored`` spec is what sending the spec ``sent`` results in."""
     # Imported here, as it is slow to load and rarely needed.
     from pyswarm.cli.deploy.planning.spec_diff import differences
 

@@ -1,4 +1,4 @@
-"""Checks for the requests that begin operations, such as backups and restores.
+"""Finds out whether an unanswered request has begun its operation, such as a backup or a restore.
 
 The leader would begin such an operation again once the first one has ended. So each check notes which operations
 exist before the request is sent, and afterwards takes a new operation of the right kind for the request's own.
@@ -17,6 +17,10 @@ _PATH = "/pyswarm/operations"
 
 
 class _OperationCheck(ResendCheck):
+    """The base of the checks for a request that begins an operation. It notes which operations exist before the
+    request is sent.
+    """
+
     def __init__(self, client: Client, change: ChangeRequest) -> None:
         self._client, self._change = client, change
         *_, quoted_name, self._verb = change.path.split("/")
@@ -39,7 +43,9 @@ class _OperationCheck(ResendCheck):
 
 
 class ProjectBackup(_OperationCheck):
-    """The backups of a project, of which there is one operation for each host."""
+    """Checks whether an unanswered request has begun the backup of a project, which has one operation for each
+    host.
+    """
 
     def before_resend(self) -> Stored | None:
         is_for_deployment = bool((self._change.body or {}).get("IsForDeployment"))
@@ -61,7 +67,9 @@ class ProjectBackup(_OperationCheck):
 
 
 class ProjectRestore(_OperationCheck):
-    """A second restore would replace the data again, and set the restored data aside."""
+    """Checks whether an unanswered request has begun the restore of a project. A second restore would replace the
+    data again, and set the restored data aside.
+    """
 
     def before_resend(self) -> Stored | None:
         for operation in self._begun_since("project-restore"):
@@ -71,7 +79,9 @@ class ProjectRestore(_OperationCheck):
 
 
 class ArchiveUpload(_OperationCheck):
-    """The restore or the sync of a volume, which then waits for the client's archive."""
+    """Checks whether an unanswered request has begun the restore or the sync of a volume, which then waits for the
+    client's archive.
+    """
 
     def before_resend(self) -> Stored | None:
         operation = self._begun_on_volume(self._verb)
@@ -87,7 +97,9 @@ class ArchiveUpload(_OperationCheck):
 
 
 class VolumeUpdate(_OperationCheck):
-    """New settings of a volume. The same settings change nothing twice, but their operation must be waited for."""
+    """Checks whether an unanswered change of a volume's settings has begun an operation. Sending the same settings
+    twice does no harm, but the client must wait for the operation of the first attempt.
+    """
 
     def before_resend(self) -> Stored | None:
         operation = self._begun_on_volume("conversion", "growth", "standby-change")

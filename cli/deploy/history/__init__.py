@@ -1,1 +1,1 @@
-"""The lock of a project, the record of its deployments, and the return to an earlier one."""
+"""Locks a project, records its deployments, and rolls it back to an earlier deployment."""

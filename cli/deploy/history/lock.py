@@ -1,4 +1,6 @@
-"""Keeps the commands that change a project from interleaving. The leader ends a lock that is not renewed."""
+"""Locks a project, so that the commands that change it do not interleave. The leader ends a lock that is not
+renewed.
+"""
 
 import os
 import threading
@@ -14,14 +16,16 @@ from pyswarm.cli.shared.errors import CliError, Unsupported
 from pyswarm.cli.shared.output import note
 from pyswarm.common.ids import new_id
 
-#: A fifth of ``LOCK_TIMEOUT_S``, so that a lock outlasts an election.
+#: How often the lock is renewed. That is a fifth of ``LOCK_TIMEOUT_S``, so that a lock outlasts an election.
 RENEWAL_INTERVAL_S = 3.0
 _POLL_S = 0.5
 _REQUEST_TIMEOUT_S = 5.0
 
 
 class HeldProjectLock(NamedTuple):
-    """``token`` is empty if the managers have a release without locks and histories."""
+    """The lock that this command holds on a project. ``token`` identifies the holder to the leader, and is empty
+    if the managers have a release without locks and histories.
+    """
 
     project: str
     token: str
@@ -30,12 +34,12 @@ class HeldProjectLock(NamedTuple):
 
 
 def project_path(project: str, rest: str) -> str:
-    """The path of one of a project's endpoints."""
+    """Returns the API path of the project's endpoint ``rest``."""
     return f"/pyswarm/projects/{quote(project, safe='')}/{rest}"
 
 
 def machine_name() -> str:
-    """What tells this client from others that use the same account."""
+    """Returns this machine's short hostname, which tells this client from others that use the same account."""
     return os.uname().nodename.partition(".")[0]
 
 
@@ -43,8 +47,12 @@ def machine_name() -> str:
 def project_lock(
     client: Client, project: str, command: str, *, may_change_nothing: bool = False
 ) -> Iterator[HeldProjectLock]:
-    """Waits for the lock, and holds it. With ``may_change_nothing``, it is stored only once it is renewed or a
-    deployment begins. From here on, the client outlasts elections."""
+    """Waits for the project's lock, and holds and renews it during the ``with`` block. From then on, the client
+    outlasts elections.
+
+    With ``may_change_nothing``, the leader keeps the lock in memory, and stores it only once it is renewed or a
+    deployment begins.
+    """
     outlast_elections(client)
     path = project_path(project, "lock")
     query = {"token": new_id(), "command": command, "client": machine_name()}
@@ -57,7 +65,8 @@ def project_lock(
     releasing = Client(client.host, _REQUEST_TIMEOUT_S)
     try:
         yield HeldProjectLock(project, query["token"], granted.get("IsHalfDone", False))
-        # After an error, its connection may be in the middle of a request, or to a host that is gone.
+        # The command's own client is used only after success. After an error, its connection may be in the middle
+        # of a request, or lead to a host that is gone.
         releasing = client
     finally:
         ended.set()
@@ -69,7 +78,9 @@ def project_lock(
 
 
 def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
-    """Returns the answer that grants it, or None if there are no locks."""
+    """Asks for the lock until it is granted, and says whom it waits for. Returns the answer that grants the lock,
+    or None if the managers have no locks.
+    """
 
     def ask() -> Any:
         return client.request("POST", path, query)
@@ -87,7 +98,9 @@ def _acquire(client: Client, path: str, query: dict[str, str]) -> Any:
 
 
 def _renew(client: Client, path: str, query: dict[str, str], ended: threading.Event) -> None:
-    """If another command has taken the lock, the leader refuses this one's next step."""
+    """Renews the lock regularly until ``ended`` is set. Errors are ignored: if another command has taken the lock,
+    the leader refuses this command's next step.
+    """
     with closing(Client(client.host, _REQUEST_TIMEOUT_S)) as own:
         while not ended.wait(RENEWAL_INTERVAL_S):
             with suppress(CliError):

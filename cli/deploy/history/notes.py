@@ -1,4 +1,4 @@
-"""What the history says of an ``up``."""
+"""Summarizes what a ``compose up`` changes, for the project's history."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -15,7 +15,9 @@ _MAX_KEYS = 3
 
 
 def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence[Rename]) -> dict[str, Any]:
-    """The fields of a ``DeploymentNote``. They name what has changed, but have no values."""
+    """Returns the fields of the ``DeploymentNote`` for a plan: the Git commit, the changes, their effects on data,
+    and the renamed services. The texts name what has changed, but contain no values.
+    """
     return {
         "Commit": _commit(directory),
         "Changes": list(_changes(f"{project}_", plan, renames))
@@ -27,6 +29,9 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
 
 
 def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Iterator[str]:
+    """Yields a short text for each change of the plan, such as ``+web`` or ``db (image)``, with names that lack
+    the project's ``prefix``.
+    """
     for name, change in sorted(plan.services.items()):
         yield ("+{}" if change.action == "create" else "{} ({})").format(name.removeprefix(prefix), _keys(change))
     gone = {service["Spec"]["Name"] for service in plan.steps.gone} | {rename.old for rename in renames}
@@ -37,6 +42,7 @@ def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Itera
 
 
 def _keys(change: ServiceChange) -> str:
+    """Returns a short list of what changes in a service, such as ``image, env``, or else ``restart``."""
     keys = {each.path.partition(".")[0].lower() for each in change.differences if not each.path.endswith(".image")}
     others = ["files"] if any(reason.startswith("new content") for reason in change.reasons) else []
     found = [*(["image"] if change.has_new_image else []), *sorted(keys - {"image"}), *others]
@@ -44,6 +50,9 @@ def _keys(change: ServiceChange) -> str:
 
 
 def _data_changes(plan: ProjectPlan) -> Iterator[str]:
+    """Yields a note for each effect of the plan that a rollback of only the code does not undo: jobs that run, and
+    edits that are sent.
+    """
     for name, change in sorted(plan.services.items()):
         if is_job(mode_of(change.request.spec)) and not has_schedule(change.request.spec):
             yield f"what the job {name} has done stays"
@@ -52,7 +61,9 @@ def _data_changes(plan: ProjectPlan) -> Iterator[str]:
 
 
 def _commit(directory: Path) -> str:
-    """The commit that is checked out, with ``-dirty`` if tracked files differ; empty outside a repository."""
+    """Returns the Git commit that is checked out in the directory, with ``-dirty`` if tracked files differ; empty
+    outside a repository.
+    """
     import subprocess
 
     def git(*words: str) -> str:

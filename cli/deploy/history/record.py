@@ -12,12 +12,14 @@ from pyswarm.common.command_lines import command_line, option
 
 
 def deployments(client: Client, project: str) -> list[Any]:
-    """The project's history, the oldest first."""
+    """Returns the deployments in the project's history, the oldest first."""
     return list(client.get(project_path(project, "deployments")))
 
 
 class Recorder:
-    """For the one deployment that is made under a lock."""
+    """Reports to the managers when the deployment under a project's lock begins, and how it ends, so that they
+    record it in the history.
+    """
 
     def __init__(self, client: Client, lock: HeldProjectLock) -> None:
         self._client = client
@@ -26,11 +28,18 @@ class Recorder:
 
     @property
     def follows_half_done(self) -> bool:
-        """Whether the history lacks the state of the project, even if there is nothing left to change."""
+        """Whether the project's last deployment was interrupted or incomplete. The history then lacks the
+        project's state, even if there is nothing left to change.
+        """
         return self._lock.is_half_done
 
     def begin(self, described: dict[str, Any], backups: Sequence[str] = ()) -> None:
-        """Comes before the first change. ``described`` has fields of ``DeploymentNote``."""
+        """Adds the deployment to the history. Call it before the first change. Does nothing if the managers keep
+        no histories.
+
+        ``described`` has fields of ``DeploymentNote``, and ``backups`` are the ids of the backups that were taken
+        just before.
+        """
         if self._lock.token:
             path = project_path(self._lock.project, "deployments")
             body = {"Note": {**described, "Client": machine_name()}, "Backups": list(backups)}
@@ -39,7 +48,9 @@ class Recorder:
 
     @contextmanager
     def applying(self) -> Iterator[None]:
-        """Around the changes."""
+        """Wraps the changes of the deployment, and then records it as starting, or after a CliError as
+        incomplete.
+        """
         try:
             yield
         except CliError:
@@ -49,7 +60,9 @@ class Recorder:
 
     @contextmanager
     def waiting(self) -> Iterator[None]:
-        """Around the wait for the services. Without it, the managers decide whether they became healthy."""
+        """Wraps the wait for the services, and then reports the deployment as healthy, or after a ReportedError as
+        failed. Without such a report, the managers decide whether it became healthy.
+        """
         try:
             yield
         except ReportedError:
@@ -58,6 +71,7 @@ class Recorder:
         self._finish("healthy")
 
     def _finish(self, state: str) -> None:
+        """Reports the deployment's state if the deployment has begun, and only warns if the request fails."""
         if self._has_begun:
             try:
                 self._send(state)
@@ -69,7 +83,9 @@ class Recorder:
         self._client.post(path, token=self._lock.token, state=state)
 
     def _fail(self, state: str) -> None:
-        """The error at hand matters more than one of these requests."""
+        """Reports the state of a failed deployment, and prints how to roll back. Errors of these requests are
+        ignored, as the deployment's own error matters more.
+        """
         if self._has_begun:
             with suppress(CliError):
                 self._send(state)
@@ -78,7 +94,9 @@ class Recorder:
 
 
 def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
-    """Nothing if the failure has left the project as it was."""
+    """Yields lines with the commands that roll back after a failed deployment, or that repeat a failed rollback.
+    Yields nothing if the failure has left the project as it was.
+    """
     if not history or history[-1]["State"] == "healthy":
         return
     present = history[-1]["Note"]

@@ -1,4 +1,6 @@
-"""Shows the plan of a rollback, and has the leader carry it out."""
+"""Shows the plan of a rollback, and has the leader carry it out. ``manager/tasks/deployments/rollback.py`` has the
+rules.
+"""
 
 from collections.abc import Iterator
 
@@ -16,13 +18,15 @@ from pyswarm.common.types.deployment import RollbackPlan, ServiceStep
 
 
 def plan_rollback(client: Client, project: str, number: int, *, with_data: bool) -> RollbackPlan:
-    """Raises CliError for a rollback that would be refused. ``number`` 0 is the last healthy deployment."""
+    """Asks the leader for the plan of a rollback to the deployment ``number``. 0 lets the leader choose, usually
+    the last healthy deployment. Raises CliError for a rollback that would be refused.
+    """
     answer = client.get(project_path(project, "rollback"), number=str(number), data=str(int(with_data)))
     return msgspec.convert(answer, RollbackPlan)
 
 
 def plan_lines(plan: RollbackPlan) -> Iterator[str]:
-    """What changes, in the form of ``compose diff``."""
+    """Yields the lines that show what a rollback changes, in the form of ``compose diff``."""
     yield from (f"+ network {spec.name}" for spec in plan.networks)
     yield from (f"{'+' if file.is_new else '~'} {file.kind} {file.name}" for file in plan.files)
     yield from (f"- service {name}" for name in sorted((*plan.removed_first, *plan.removed_last)))
@@ -55,7 +59,9 @@ def apply(client: Client, lock: HeldProjectLock, plan: RollbackPlan, *, with_dat
 
 
 def remove_added(client: Client, lock: HeldProjectLock, plan: RollbackPlan) -> None:
-    """Removes the services that were added since. The code that was rolled back may have needed them until now."""
+    """Removes the services that were added since the rollback's target. This comes last, as the code that was
+    rolled back may have needed them until now.
+    """
     if plan.removed_last:
         emit_lines(f"Removing service {name}" for name in plan.removed_last)
         _send(client, lock, number=str(plan.number), prune="1")

@@ -1,1 +1,1 @@
-"""The job that ``compose run`` makes of a service."""
+"""Makes a one-off job of a service for ``compose run``, and connects the command with the job's task."""

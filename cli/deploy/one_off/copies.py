@@ -1,7 +1,7 @@
-"""Gives a one-off job the present content of its files.
+"""Gives a one-off job the present content of its secrets and configs.
 
-A new version of a secret or config would also update the services that use it, so the job gets copies of those
-that differ from the swarm's.
+A new version of a secret or config would also update the services that use it. So the job gets its own copy of
+each secret and config whose file differs from the swarm's content.
 """
 
 from typing import Any
@@ -20,7 +20,9 @@ _FIELDS = {"secret": "Secret", "config": "Config"}
 
 
 def with_copies(client: Client, project: Project, stack: Stack, name: str) -> Stack:
-    """The stack with copies for the job ``name``, whose spec is changed in place. Raises CliError."""
+    """Returns the stack with a copy for the job ``name`` of each secret and config that the swarm lacks or has
+    with other content. The job's spec is changed in place to use the copies. Raises CliError.
+    """
     files = [StackFile.of(*content) for content in read_contents(stack, [project.source])]
     versions = compare_contents(client, stack.name, files, ()).versions
     job = next(spec for spec in stack.services if spec["Name"] == name)
@@ -46,13 +48,16 @@ def with_copies(client: Client, project: Project, stack: Stack, name: str) -> St
 
 
 def remove_copies(client: Client, name: str) -> None:
-    """Call it once the job ``name`` is removed."""
+    """Removes the copies of secrets and configs that were made for the job ``name``. Call it once the job is
+    removed.
+    """
     for kind in _FIELDS:
         for copy in client.listed(f"{kind}s", {"label": [f"{ONE_OFF_LABEL}={name}"]}):
             client.delete(f"/{kind}s/{copy['ID']}")
 
 
 def _references(spec: dict[str, Any]) -> list[tuple[FileKey, dict[str, Any]]]:
+    """Returns a spec's references to secrets and configs, each after the kind and name that it refers to."""
     container = spec["TaskTemplate"]["ContainerSpec"]
     return [
         ((kind, reference[f"{field}Name"]), reference)

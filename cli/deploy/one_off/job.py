@@ -10,14 +10,18 @@ from pyswarm.cli.composefile.project.model import Project
 from pyswarm.common.docker.escaped_braces import unescaped
 from pyswarm.common.docker.labels import IMAGE_VOLUMES_LABEL, ONE_OFF_LABEL, PORTS_ALLOW_LABEL
 
-#: These would send the service's requests to the job, restart it, or end it for not being the usual server.
+#: The keys that the job does not inherit. They would send the service's requests to the job, restart the job, or
+#: end it for not being the usual server.
 _LEFT_OUT = ("container_name", "healthcheck", "ports", "scale")
 _KEPT_OF_DEPLOY = ("placement", "resources")
 
 
 class OneOffJob(NamedTuple):
-    """``key`` is the job's name among the project's services. ``overrides`` replace the service's keys, except
-    that its ``environment`` is added to."""
+    """What ``compose run`` is asked to run: a job that is derived from the project's ``service``.
+
+    ``key`` is the job's name among the project's services. ``overrides`` replace the service's keys, except that
+    their ``environment`` is added to the service's.
+    """
 
     service: str
     key: str
@@ -27,13 +31,19 @@ class OneOffJob(NamedTuple):
 
 
 def job_key(project: str, service: str, unique: str) -> str:
-    """A name such as ``web-run-3f9a1c``, shortened to what the swarm takes."""
+    """Returns the key of a one-off job, such as ``web-run-3f9a1c``. The service's name is shortened if the job's
+    name would be too long for the swarm.
+    """
     suffix = f"-run-{unique}"
     return service[: max(1, MAX_SERVICE_NAME_CHARS - len(f"{project}_{suffix}"))] + suffix
 
 
 def with_job(project: Project, job: OneOffJob) -> Project:
-    """The project with the job in place of its service. That counts as left out, so the job gets its data."""
+    """Returns the project with the one-off job in place of its service. The other services stay only if the job
+    starts its dependencies.
+
+    The replaced service counts as disabled instead of removed, so that the job gets its data.
+    """
     services = project.model["services"]
     given = services[job.service]
     deploy = {key: value for key, value in given.get("deploy", {}).items() if key in _KEPT_OF_DEPLOY}
@@ -75,7 +85,9 @@ def _with_own_anonymous_volumes(project: Project, service: str) -> list[dict[str
 
 
 def finish_spec(translation: Translation, name: str, service: dict[str, Any], *, is_attached: bool) -> None:
-    """Sets in the spec of the job ``name`` what a Compose file has no key for."""
+    """Changes the translated spec of the job ``name`` in place, for what a Compose file has no key for: the job
+    waits for the client if it ``is_attached``, and its anonymous volumes get no names.
+    """
     template = next(spec for spec in translation.stack.services if spec["Name"] == name)["TaskTemplate"]
     if is_attached:
         template.setdefault("Pyswarm", {})["AwaitAttach"] = True

@@ -1,4 +1,4 @@
-"""Connects this command with the task of a one-off job, until that ends."""
+"""Connects this command with the task of a one-off job, until the task ends."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
 _POLL_S = 0.1
-#: For the managers to learn of the end of a container whose output has ended.
+#: How long the managers get to learn of the end of a container whose output has ended.
 _REPORT_TIMEOUT_S = 30.0
 
 
@@ -38,7 +38,7 @@ def attach_to(client: Client, name: str, *, with_input: bool, with_tty: bool) ->
 
 
 def follow_log(client: Client, name: str) -> None:
-    """Prints the task's log until it ends, for users who may not attach."""
+    """Prints the log of the job's task until the task ends. This serves users who may not attach to containers."""
     task = _wait_for(client, name, lambda state: state == "running")
     if task["Status"].get("ContainerStatus", {}).get("ContainerID"):
         lines, query = LogLines(None, timestamps=False), {"stdout": "1", "stderr": "1", "follow": "1"}
@@ -49,7 +49,9 @@ def follow_log(client: Client, name: str) -> None:
 
 
 def exit_code(client: Client, name: str) -> int:
-    """That of the job's command, whose output has ended. Raises CliError if it has not ended by itself."""
+    """Returns the exit code of the job's command. Call it once the command's output has ended. Raises CliError if
+    the task still runs, or did not end with an exit of its command.
+    """
     deadline_s = time.monotonic() + _REPORT_TIMEOUT_S
     task = _wait_for(client, name, lambda _: time.monotonic() > deadline_s)
     status = task["Status"]
@@ -62,7 +64,9 @@ def exit_code(client: Client, name: str) -> int:
 
 
 def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> Task:
-    """Returns the job's first task once it has ended, or its state ``is_reached``. Says why it is pending."""
+    """Returns the job's first task once the task has ended, or ``is_reached`` accepts its state. Meanwhile it
+    prints why the task is pending.
+    """
     said = ""
     while True:
         tasks = asked_again(lambda: client.listed("tasks", {"service": [name]}), _say)

@@ -14,7 +14,8 @@ from pyswarm.cli.specs.file_versions import newest_version
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.specs import ServiceSpec
 
-#: With the largest config on top, a request stays below the gateway's limit of 4 MiB.
+#: The size at which a batch of files is full. Even with the largest config added, a request stays below the
+#: gateway's limit of 4 MiB.
 _BATCH_BYTES = 2 * 1024 * 1024
 _KEYS = {"secret": "Secrets", "config": "Configs"}
 
@@ -22,9 +23,13 @@ FileKey = tuple[str, str]
 
 
 class ContentChanges(NamedTuple):
-    """``versions`` has each secret and config by kind and name, with the number of the version that is up to date,
-    or None if there is none yet. Those in ``same`` need no request. ``rebuilt`` are the services whose image has a
-    new build. Without ``is_certain``, the managers could not compare, and all contents count as new."""
+    """Which secrets, configs and built images of a stack differ from those in the swarm.
+
+    ``versions`` maps the kind and name of each secret and config to the number of the stored version that matches
+    its file, or to None if no version does. The files in ``same`` need no update at all. ``rebuilt`` are the
+    services whose image has a new build. ``is_certain`` is False if the managers are too old to compare, and all
+    contents then count as new.
+    """
 
     versions: dict[FileKey, int | None]
     same: set[FileKey]
@@ -32,13 +37,15 @@ class ContentChanges(NamedTuple):
     is_certain: bool
 
     def outdated_in(self, spec: ServiceSpec) -> list[FileKey]:
-        """The secrets and configs of which a service with this spec has another version."""
+        """Returns the kinds and names of the secrets and configs of which a service with this spec does not have
+        the up-to-date version.
+        """
         used = {key: newest_version(reference) for key, reference in file_references(spec).items()}
         return sorted(key for key, version in used.items() if self.versions.get(key, version) != version)
 
 
 def file_references(spec: Mapping[str, Any]) -> dict[FileKey, Any]:
-    """A service's references to secrets and configs."""
+    """Returns a service spec's references to secrets and configs, by their kind and name."""
     container = spec["TaskTemplate"]["ContainerSpec"]
     return {
         (kind, reference[f"{kind.capitalize()}Name"]): reference
@@ -50,7 +57,9 @@ def file_references(spec: Mapping[str, Any]) -> dict[FileKey, Any]:
 def compare_contents(
     client: Client, stack: str, files: list[StackFile], services: Collection[str]
 ) -> ContentChanges:
-    """Compares ``files`` with the stack's, and the images of ``services`` with their newest builds."""
+    """Asks the leader which of the ``files`` differ from the stack's secrets and configs, and which of the
+    ``services`` have a newer build of their image.
+    """
     stored = {
         (kind, found["Spec"]["Name"]): found
         for kind in sorted({file.kind for file in files})
@@ -61,11 +70,12 @@ def compare_contents(
     try:
         changed, rebuilt = _ask_leader(client, existing, sorted(services))
     except Unsupported:
-        # A manager of release 0.2, which takes no new build without --force-recreate either.
+        # The manager has release 0.2, which takes no new build without --force-recreate either.
         return ContentChanges(versions, set(), set(), is_certain=False)
     kept = [file for file in existing if file.key not in changed]
     versions |= {file.key: newest_version(stored[file.key]) for file in kept}
-    # One that was updated by hand is sent too: only the answer to that tells whether it differs from its file.
+    # A secret or config that was updated by hand is sent too: only the answer to that request tells whether it
+    # differs from its file.
     same = {
         file.key
         for file in kept
@@ -76,6 +86,9 @@ def compare_contents(
 
 
 def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> tuple[set[FileKey], set[str]]:
+    """Returns the kinds and names of the files whose content has changed, and the names of the services whose
+    image was rebuilt.
+    """
     changed: set[FileKey] = set()
     rebuilt: set[str] = set()
     for batch in _batches(files) if files or services else ():
@@ -88,7 +101,7 @@ def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> 
 
 
 def _batches(files: list[StackFile]) -> Iterator[list[StackFile]]:
-    """At least one, which may be empty."""
+    """Yields the files in batches that each fit into one request. Without files, it yields one empty batch."""
     batch: list[StackFile] = []
     size_bytes = 0
     for file in files:

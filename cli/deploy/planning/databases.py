@@ -16,8 +16,9 @@ if TYPE_CHECKING:
 
 
 def require_one_writer(specs: Iterable[Mapping[str, Any]], deployed: Mapping[str, Service]) -> None:
-    """Raises CliError if replicas would newly share a database's volume. A service that does so already can still
-    be updated."""
+    """Raises CliError if one of the specs would newly let several replicas share a database's volume. A
+    ``deployed`` service that does so already can still be updated.
+    """
     for spec in specs:
         present = deployed.get(spec["Name"])
         before = msgspec.convert(present["Spec"], ServiceSpec) if present is not None else None

@@ -1,4 +1,4 @@
-"""Finds what ``up`` has to change, and changes it. ``diff`` shows the same plan."""
+"""Finds what ``compose up`` has to change, and carries that plan out. ``compose diff`` shows the same plan."""
 
 from __future__ import annotations
 
@@ -65,8 +65,11 @@ Spec = dict[str, Any]
 
 
 class Choices(NamedTuple):
-    """The options of ``up`` that affect the plan. ``forced`` and ``left_out`` are names of services in the
-    swarm, and ``resolve_image`` replaces what their ``pull_policy`` says."""
+    """The options of ``compose up`` that affect the plan.
+
+    ``forced`` and ``left_out`` are the names in the swarm of the services whose tasks are replaced in any case,
+    and of those that are not deployed. ``resolve_image`` replaces what the services' ``pull_policy`` says.
+    """
 
     forced: frozenset[str] = frozenset()
     left_out: frozenset[str] = frozenset()
@@ -80,7 +83,7 @@ class Choices(NamedTuple):
     data: DataChoice = DataChoice()
     #: Whether the data is backed up before an image changes or a job runs.
     backs_up: bool = False
-    #: The command up to ``up``, for messages.
+    #: The typed command as far as the word ``up``, for messages.
     command: str = "pyswarm compose up"
     takeover: Takeover | None = None
     #: The files and directories that ``--send`` names, as the user has written them.
@@ -90,8 +93,11 @@ class Choices(NamedTuple):
 
 
 class ServiceChange(NamedTuple):
-    """``reasons`` are those for an update that are not in the spec. A service's mode cannot be updated, so it is
-    replaced for that."""
+    """How a plan changes one service: the action, the request to send, and why.
+
+    ``differences`` are those between the specs, and ``reasons`` are the causes of an update that the spec does not
+    show. The action ``replace`` removes and creates a service whose mode changes, as a mode cannot be updated.
+    """
 
     action: Literal["create", "update", "replace"]
     request: ServiceRequest
@@ -101,7 +107,12 @@ class ServiceChange(NamedTuple):
 
 
 class ProjectPlan(NamedTuple):
-    """``steps`` has only what changes, and has passed the leader's check. ``services`` explains its services."""
+    """All that ``compose up`` is going to change in a project, with the warnings and the project's state
+    ``before``.
+
+    ``steps`` has only the objects that change, and has passed the leader's check. ``services`` says by name why
+    each service in the steps changes.
+    """
 
     before: ProjectSnapshot
     steps: DeploymentSteps
@@ -110,7 +121,8 @@ class ProjectPlan(NamedTuple):
     seeds: list[Seed]
     edits: list[Edits]
     volumes: list[VolumeChange]
-    #: Whether a warning is about something that the plan does not apply. Those about hosts only inform.
+    #: Whether a warning is about something that the plan does not apply. Warnings about hosts only inform, and do
+    #: not count.
     is_incomplete: bool
     moves: Mapping[str, Sequence[RemountedVolume]] = {}
     recordings: Sequence[Recording] = ()
@@ -131,7 +143,9 @@ class ProjectPlan(NamedTuple):
 
 
 class Planner:
-    """Compares a project with the swarm. Only ``apply`` changes anything. All methods raise CliError."""
+    """Compares a project with the swarm, plans the changes, and applies them. Only ``apply`` deploys anything. All
+    methods raise CliError.
+    """
 
     def __init__(
         self,
@@ -141,7 +155,9 @@ class Planner:
         choices: Choices,
         services: dict[str, Service] | None = None,
     ) -> None:
-        """``services`` are the project's by name, if the caller has just listed them."""
+        """Chooses the hosts of the project's data, and prepares the request for each service. ``services`` are the
+        project's deployed services by name, if the caller has just listed them.
+        """
         self._client = client
         self._project = project
         self._needs = translation.needs
@@ -190,7 +206,7 @@ class Planner:
         self._sent_paths = [translation.storage.paths.absolute(path) for path in choices.sent_paths]
 
     def plan(self) -> ProjectPlan:
-        """What has to change now."""
+        """Compares the project with the present state of the swarm, and returns what has to change."""
         stack = self._project.name
         before = take_snapshot(self._client, stack)
         networks = self._client.listed("networks", {"scope": ["swarm"]})
@@ -237,8 +253,11 @@ class Planner:
         )._replace(recordings=self._recordings, live_edits=live_edits)
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:
-        """Brings ``moves`` up to date for the plan's images, which must have been built. Returns the services that
-        have to get the volumes of others first."""
+        """Checks that no new image or new name would make a service start without its data, and updates ``moves``.
+        The plan's images must have been built.
+
+        Returns the renames: the services that must first get the volumes of the services that they replace.
+        """
         requests = []
         for name, request in self._requests.items():
             is_unchecked = any(move.target == UNCHECKED for move in self.moves[name])
@@ -257,7 +276,9 @@ class Planner:
         return decision.renames
 
     def apply(self, plan: ProjectPlan) -> None:
-        """Carries out the plan."""
+        """Carries out the plan: prepares the volumes, sends the edits of files, and creates, updates and removes
+        the swarm's objects. It does not wait for tasks.
+        """
         update_volumes(self._client, [change for change in plan.volumes if not change.is_adoption])
         record_paths(self._client, plan.recordings)
         seed_volumes(self._client, self._project.name, plan.seeds)
@@ -281,6 +302,9 @@ class Planner:
         contents: ContentChanges,
         volumes: list[VolumeChange],
     ) -> DeploymentSteps:
+        """Returns the steps that deploy the changed ``services`` and files and remove the services ``gone``, once
+        the swarm's policy and the leader have accepted them.
+        """
         if not services and not gone and all(file.key in contents.same for file in self._files):
             return DeploymentSteps([], [], [], [], [])
         needs = [need for need in self._needs if service_name(self._project.name, need.service) in services]
@@ -302,6 +326,9 @@ class Planner:
     def _service_requests(
         self, specs: dict[str, Spec], policies: dict[str, str]
     ) -> Iterator[tuple[str, ServiceRequest]]:
+        """Yields the name and the request of each service that may be deployed, with its image resolved.
+        ``policies`` says for each service when to ask the registry.
+        """
         project, choices, resolver = self._project, self._choices, ImageResolver(self._client)
         built = {
             with_tag(image_of(specs[name]))
@@ -338,6 +365,9 @@ class Planner:
         contents: ContentChanges,
         rerun: str,
     ) -> ServiceChange | None:
+        """Returns how the service ``name`` has to change, or None if it is up to date. ``rerun`` is a reason to
+        restart its tasks in any case, or empty.
+        """
         request, service = self._requests[name], before.services.get(name)
         request = request._replace(spec=with_moves(request.spec, self.moves[name]))
         if service is None:
@@ -362,8 +392,12 @@ class Planner:
         return ServiceChange("update", request, found, reasons, is_new) if found or reasons else None
 
     def _require_free_names(self, names: list[str], networks: list[Network]) -> None:
-        """The leader's check would take a service outside the stack for one that is to be updated, and has no
-        advice for a network that two projects declare."""
+        """Raises CliError if a network of the project, or one of the new services ``names``, exists outside the
+        project.
+
+        The leader's check would take a service outside the stack for one that is to be updated, and has no advice
+        for a network that two projects declare.
+        """
         wanted = {spec["Name"] for spec in self._stack.networks}
         for network in networks:
             if network["Name"] in wanted and (network["Labels"] or {}).get(STACK_LABEL) != self._project.name:
@@ -377,13 +411,19 @@ class Planner:
                 )
 
     def _unresolved(self, changed: Collection[str]) -> Iterator[str]:
-        """The warnings about services that stay as they are although their registry did not answer. An image
-        without a digest never came from one."""
+        """Yields the warnings about services that stay as they are although their registry did not answer. An
+        image without a digest never came from a registry, and gets no warning.
+        """
         for name, request in self._requests.items():
             if name not in changed and "@" in image_of(request.spec):
                 yield from request.unresolved
 
     def _warnings(self, networks: list[Network], left: list[Service], is_compared: bool) -> Iterator[str]:
+        """Yields the warnings about orphaned services, networks with other settings, and files that could not be
+        compared.
+
+        A network with other settings raises CliError instead, unless existing services are to stay as they are.
+        """
         if left and not self._choices.remove_orphans:
             names = ", ".join(service["Spec"]["Name"] for service in left)
             yield f"the files no longer define {names}; 'compose up --remove-orphans' removes such services"
@@ -396,7 +436,9 @@ class Planner:
 
 
 def _needed(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
-    """Without the secrets and configs of services that are left out, which a new version would restart."""
+    """Returns the secrets and configs that the services use which are not ``left_out``. A new version of any other
+    file would restart a service that is left out.
+    """
     specs = [spec for spec in specs if spec["Name"] not in left_out]
     used = {key for spec in specs for key in file_references(spec)}
     used |= {("secret", spec["Labels"].get(label, "")) for spec in specs for label in DOMAIN_SECRET_LABELS}

@@ -23,7 +23,7 @@ from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service
 
-#: Of a service in the swarm, or of one that is to be sent.
+#: The spec of a service in the swarm, or of a service that is to be sent.
 Spec = Mapping[str, Any]
 _FIRST_CLOSING_RELEASE = (0, 5)
 
@@ -31,8 +31,11 @@ _FIRST_CLOSING_RELEASE = (0, 5)
 def left_unprotected(
     client: Client, project: Project, present: Mapping[str, Service], steps: DeploymentSteps
 ) -> Iterator[str]:
-    """The warnings for protected paths whose services are in the files, but not in the swarm after the steps.
-    ``present`` are the stack's services by name."""
+    """Yields a warning for each protected path that is exposed because its service is in the files, but will not
+    be in the swarm after the steps.
+
+    ``present`` are the stack's services by name.
+    """
     after = _specs_after(present, steps)
     sites = _sites(after.values())
     for key, service in project.all_services.items():
@@ -44,7 +47,9 @@ def left_unprotected(
 
 
 def removed_protection(client: Client, present: Mapping[str, Service], steps: DeploymentSteps) -> Iterator[str]:
-    """The warnings that the leader will give for the steps."""
+    """Yields the warnings that the leader will give for the steps: about protection that services lose, and about
+    paths that are closed or exposed.
+    """
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
         if service := present.get(spec["Name"]):
@@ -60,6 +65,7 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: De
 
 
 def _closed_paths(client: Client) -> list[Domain]:
+    """Returns the swarm's closed paths: protected paths that have lost their service, and answer 403."""
     domains = client.get("/pyswarm/domains")
     return [Domain(each["Name"], each["Path"]) for each in domains if each["State"] == "closed"]
 
@@ -69,6 +75,7 @@ def _gone(steps: DeploymentSteps) -> set[str]:
 
 
 def _specs_after(present: Mapping[str, Service], steps: DeploymentSteps) -> dict[str, Spec]:
+    """Returns the specs that the stack's services will have after the steps, by name."""
     gone = _gone(steps)
     kept: dict[str, Spec] = {name: service["Spec"] for name, service in present.items() if name not in gone}
     return kept | {spec["Name"]: spec for spec in steps.services}
@@ -79,6 +86,9 @@ def _sites(specs: Iterable[Spec]) -> list[Site]:
 
 
 def _site(name: str, labels: Mapping[str, str]) -> Site:
+    """Returns the domains and their options that a service's labels declare. Invalid labels count as no
+    domains.
+    """
     try:
         read = read_labels(labels)
     except InvalidArgument:

@@ -15,18 +15,21 @@ from pyswarm.common.types import ServiceSpec
 
 Spec = dict[str, Any]
 
-#: Lists whose order means nothing, by their fields, with the fields that tell their items apart.
+#: The fields that hold lists whose order means nothing, each with a template for the key that tells its items
+#: apart.
 _KEYED = {
     "Mounts": "{Target}", "Secrets": "{File[Name]}", "Configs": "{File[Name]}", "Ulimits": "{Name}",
     "Networks": "{Target}", "DependsOn": "{Service}",
 }  # fmt: skip
 _UNORDERED = ("CapabilityAdd", "CapabilityDrop", "Groups")
-#: Parts of Docker's paths that tell users nothing.
+#: The parts of a field's path in Docker's API that tell users nothing, and are not shown.
 _LEFT_OUT = ("TaskTemplate", "ContainerSpec", "EndpointSpec", "Pyswarm")
 
 
 class Difference(NamedTuple):
-    """A value of a spec, as text. None means that the spec does not have it."""
+    """One value in which two specs differ: its dotted path, and its present and wanted text. None means that the
+    spec lacks the value.
+    """
 
     path: str
     present: str | None
@@ -34,7 +37,9 @@ class Difference(NamedTuple):
 
 
 def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping[str, str]) -> list[Difference]:
-    """What changes if ``wanted`` is sent, sorted by path. ``network_names`` are the names of networks by id."""
+    """Returns the values that change if a service with the spec ``present`` gets ``wanted``, sorted by path.
+    ``network_names`` are the names of networks by id.
+    """
     old, new = (dict(_values((), _canonical(spec, network_names))) for spec in (present, wanted))
     return [
         Difference(".".join(_shown(path)), old.get(path), new.get(path))
@@ -44,7 +49,9 @@ def differences(present: Mapping[str, Any], wanted: Spec, network_names: Mapping
 
 
 def difference_line(difference: Difference) -> str:
-    """The line for it below that of its service."""
+    """Returns the indented line that shows a difference in a diff: ``+`` for an added, ``-`` for a removed and
+    ``~`` for a changed value.
+    """
     path, present, wanted = difference
     if present is None or wanted is None:
         return f"    + {path}: {wanted}" if present is None else f"    - {path}: {present}"
@@ -52,13 +59,16 @@ def difference_line(difference: Difference) -> str:
 
 
 def _shown(path: tuple[str, ...]) -> list[str]:
+    """Returns the parts of a value's path that are shown to users."""
     if path[:3] == ("TaskTemplate", "ContainerSpec", "Labels"):
         return ["ContainerLabels", *path[3:]]
     return [part for part in path[:-1] if part not in _LEFT_OUT] + [path[-1]]
 
 
 def _canonical(spec: Mapping[str, Any], network_names: Mapping[str, str]) -> Spec:
-    """The spec without defaults, and without what the swarm fills in."""
+    """Returns the spec in a form that can be compared: without defaults and without what the swarm fills in, and
+    with network names instead of ids.
+    """
     typed = msgspec.convert(spec, ServiceSpec)
     found: Spec = _without_defaults(typed)
     numbers = {
@@ -88,7 +98,10 @@ def _canonical(spec: Mapping[str, Any], network_names: Mapping[str, str]) -> Spe
 
 
 def _without_defaults(value: Any) -> Any:
-    """msgspec's own encoders leave out only values that are the very object of their default."""
+    """Converts structs to dicts, recursively, and leaves out the fields that equal their defaults.
+
+    msgspec's own encoders leave out only values that are the very object of their default.
+    """
     if isinstance(value, msgspec.Struct):
         members = zip(value.__struct_encode_fields__, astuple(value), astuple(type(value)()), strict=True)
         return {name: _without_defaults(member) for name, member, default in members if member != default}
@@ -104,7 +117,9 @@ def _port(port: Spec) -> str:
 
 
 def _values(path: tuple[str, ...], value: Any) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Every single value below ``path``, as text."""
+    """Yields the path and the text of every single value in ``value``, whose own path is ``path``. A list counts
+    as one value, unless its items have keys.
+    """
     if isinstance(value, dict):
         for name, member in value.items():
             yield from _values((*path, name), member)

@@ -1,4 +1,4 @@
-"""The parts of a project's files that a plan does not apply. Pure."""
+"""Describes the parts of a project's files that a plan does not apply. Pure."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ Spec = dict[str, Any]
 
 
 def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterable[Network]) -> Iterator[str]:
-    """A line for each existing network that has other settings than the files. Networks cannot be updated."""
+    """Yields a message for each existing network that has other settings than the files. Networks cannot be
+    updated.
+    """
     present = {network["Name"]: network for network in networks}
     written = {each.get("name") for each in project.model.get("networks", {}).values() if each.get("attachable")}
     for spec in wanted:
@@ -40,8 +42,11 @@ def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterabl
 
 
 def network_differences(present: Network, wanted: Spec) -> list[str]:
-    """The keys whose values an existing network does not have. The swarm adds a subnet and options, and may
-    encrypt by default. Raises CliError."""
+    """Returns the names of the settings in which an existing network differs from the ``wanted`` spec. Raises
+    CliError for an invalid encryption option.
+
+    Subnets and options that the swarm has added, and encryption by default, are no differences.
+    """
 
     def subnets(network: Mapping[str, Any]) -> set[str]:
         return {pool["Subnet"] for pool in network["IPAM"].get("Config") or ()}
@@ -63,7 +68,11 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
 
 
 def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:
-    """What to say of an empty plan for the services ``names``. ``limits`` say what it leaves out."""
+    """Returns the line to print if the plan for the services ``names`` is empty.
+
+    The line calls the project up to date, unless an earlier update is unfinished or there are ``limits``, which
+    say what the plan has left out.
+    """
     behind = [
         name
         for name, service in sorted(snapshot.services.items())

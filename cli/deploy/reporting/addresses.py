@@ -1,4 +1,4 @@
-"""The addresses at which a project's domains and published ports are reached. Pure."""
+"""Finds the addresses at which a project's domains and published ports are reached. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service
     from pyswarm.cli.api.types.specs import PortConfig
 
-#: A file does not say which protocol a port speaks. These ports of containers are nearly always for browsers.
+#: The URL scheme that is shown for a container port. A Compose file does not say which protocol a port speaks, but
+#: these ports are nearly always for browsers.
 _SCHEMES = {
     **dict.fromkeys((80, 3000, 4000, 5000, 5173, 8000, 8080, 8081, 8888, 9090), "http://"),
     **dict.fromkeys((443, 8443, 9443), "https://"),
@@ -24,9 +25,13 @@ _MAX_SHOWN = 8
 
 
 def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: ProjectSnapshot) -> str:
-    """A name or address of the swarm for the client that connects to ``host``, which is empty if it does not do so
-    directly, and resolves to ``ipv4_addrs``. A single word may mean nothing to a browser, a tunnel's end forwards
-    only one port, and the routing mesh may have no IPv6, so a node's address is used for those."""
+    """Returns the name or address under which this client's user reaches the swarm's published ports.
+
+    ``host`` is the name that the client connects to, or empty if the client does not connect directly, and
+    ``ipv4_addrs`` are its addresses. ``host`` is returned if it has a dot and an IPv4 address other than loopback.
+    Otherwise a ready node's address is preferred: a single word may mean nothing to a browser, a tunnel's end
+    forwards only one port, and the routing mesh may have no IPv6.
+    """
     if "." in host and any(not ip_address(addr).is_loopback for addr in ipv4_addrs):
         return host
     ready = [node for node in snapshot.nodes.values() if node["Status"]["State"] == "ready"]
@@ -39,8 +44,11 @@ def swarm_address(host: str, ipv4_addrs: Collection[str], snapshot: ProjectSnaps
 
 
 def addresses_of(service: Service, snapshot: ProjectSnapshot, swarm: str) -> list[str]:
-    """Where the service is reached, while it has tasks. Ports of the routing mesh are on every host, and so at
-    ``swarm``."""
+    """Returns the URLs and addresses at which the service is reached; none unless a task runs. A long list ends
+    with "and N more".
+
+    Ports of the routing mesh are on every host, so they are shown at the address ``swarm``.
+    """
     if not snapshot.running(service):
         return []
     found = list(dict.fromkeys(_addresses(service, snapshot, swarm)))
@@ -68,6 +76,9 @@ def _addresses(service: Service, snapshot: ProjectSnapshot, swarm: str) -> Itera
 
 
 def _address(host: str, port: PortConfig) -> str:
+    """Returns a published port on ``host`` as text: ``host:port``, with a URL scheme for the usual web ports, or
+    with the protocol if that is not TCP.
+    """
     place = f"{f'[{host}]' if ':' in host else host}:{port['PublishedPort']}"
     return (
         _SCHEMES.get(port["TargetPort"], "") + place
@@ -77,6 +88,8 @@ def _address(host: str, port: PortConfig) -> str:
 
 
 def _addr(node: Node) -> str:
-    """An IPv4 address, which every client reaches."""
+    """Returns the address to show for a node: a public IPv4 address, which every client reaches, or else the
+    node's address in the swarm or its hostname.
+    """
     public = [addr for addr in node["Description"].get("PublicAddrs", ()) if ":" not in addr]
     return str(public[0] if public else node["Status"].get("Addr") or node["Description"]["Hostname"])

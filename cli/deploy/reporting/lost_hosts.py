@@ -9,13 +9,16 @@ from pyswarm.common.text import escaped
 
 
 def lost_host_warnings(client: Client, snapshot: ProjectSnapshot, names: Collection[str]) -> list[str]:
-    """The advice of ``status`` for each host that one of the services ``names`` waits for."""
+    """Returns a warning for each host that is down and affects one of the services ``names``. The text is the
+    advice that ``pyswarm status`` gives for the host.
+    """
     if all(node["Status"]["State"] != "down" for node in snapshot.nodes.values()):
         return []
     try:
         plans = client.get("/pyswarm/host-loss")
     except DaemonError:
-        # Managers of release 0.3 have no plans, and the deployment is done.
+        # Managers of release 0.3 have no plans for lost hosts, and the deployment has succeeded without this
+        # warning.
         return []
     return [
         escaped(plan["Summary"])

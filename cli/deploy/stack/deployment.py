@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _REPORT_S, _POLL_S = 10.0, 0.05
 
-#: Makes the request for a service from its spec in the stack, and the one that it has now, if it exists.
+#: Makes the request for a service from its spec in the stack, and from its present spec if the service exists.
 RequestOf = Callable[[dict[str, Any], "ServiceSpec | None"], ServiceRequest]
 
 
@@ -46,17 +46,19 @@ class StackFile(NamedTuple):
 
     @classmethod
     def of(cls, kind: str, file: FileObject, content: bytes) -> Self:
-        """The secret or config with the content in its spec."""
+        """Returns the declared secret or config ``file`` with ``content`` in its spec."""
         return cls(kind, {**file.spec, "Data": base64.b64encode(content).decode()}, file.path)
 
     @property
     def key(self) -> tuple[str, str]:
-        """Its kind and name."""
+        """The kind and the name of the secret or config."""
         return self.kind, self.spec["Name"]
 
 
 class DeploymentSteps(NamedTuple):
-    """What a deployment updates, removes and creates. ``gone`` are services as the daemon lists them."""
+    """The objects that a deployment changes: the secrets and configs to update and to create, the services to
+    remove (``gone``, as the daemon lists them), the networks to create, and the specs of the services to send.
+    """
 
     present_files: list[StackFile]
     new_files: list[StackFile]
@@ -66,7 +68,9 @@ class DeploymentSteps(NamedTuple):
 
 
 def allowed_by_policy(client: Client) -> list[str] | None:
-    """What the swarm's policy allows; None if that is not known. The managers' check applies it in any case."""
+    """Returns the privileges that the swarm's policy allows, or None if the client cannot read a policy. The
+    managers' check applies the policy in any case.
+    """
     swarm = swarm_if_admin(client)
     policy = None if swarm is None else (swarm["Spec"].get("Pyswarm") or {}).get("Policy")
     return None if policy is None else list(policy.get("Allowed") or ())
@@ -85,15 +89,17 @@ class StackDeployer:
         self._client = client
         self._takeover = takeover
         self._stack = stack
-        #: The stack's services by name. The first request, as it fails at once on a node that is not a manager.
+        #: The stack's services by name. Listing them is the first request, as it fails at once on a node that is
+        #: not a manager.
         self.services = self._listed_services() if services is None else services
         self._file_ids: dict[tuple[str, str], str] = {}
         #: The stack's existing secrets and configs, by kind and name.
         self._files: dict[tuple[str, str], SecretOrConfig] = {}
 
     def check(self, wanted: Stack, files: list[StackFile], gone: list[Service]) -> DeploymentSteps:
-        """The steps to ``wanted``, without the services ``gone``. Changes nothing, and raises CliError for a part
-        that the cluster would refuse."""
+        """Returns the steps that deploy the stack ``wanted`` with its ``files``, and remove the services ``gone``.
+        Changes nothing, and raises CliError for a part that the cluster would refuse.
+        """
         self._check_external(wanted.external_networks, wanted.external_files)
         missing = self._missing_files(files)
         require_protection(self._client, wanted.services)
@@ -111,28 +117,34 @@ class StackDeployer:
         if self._before_takeover(steps.networks, steps.services) != (steps.networks, steps.services):
             self._await_takeover(steps)
         self._update_files(steps.present_files)
-        # Created first, as managers of an earlier release may refuse them; then nothing else was created.
+        # Templated files are created first, as managers of an earlier release may refuse them; then nothing else
+        # was created.
         self._create_files([file for file in steps.new_files if "Templating" in file.spec])
         fail_with(remove_services(self._client, steps.gone))
         self._create_networks(steps.networks)
         self._create_files([file for file in steps.new_files if "Templating" not in file.spec])
-        # Read again, as the cluster itself may have changed the versions meanwhile, to store how an earlier update
-        # ended.
+        # The services are read again, as the cluster itself may have changed their versions meanwhile, to store
+        # how an earlier update ended.
         self.services = self._listed_services()
         # An update waits for a job that runs again, and must find it in that state.
         return [self._put_service(spec, request_of) for spec in in_order(steps.services, self.services)]
 
     def owns(self, file: StackFile) -> bool:
-        """Whether a secret or config that ``check`` found to exist belongs to the stack."""
+        """Returns whether a secret or config that ``check`` found to exist belongs to the stack."""
         return bool((self._files[file.key]["Spec"].get("Labels") or {}).get(STACK_LABEL) == self._stack)
 
     def _before_takeover(self, networks: list[Spec], services: list[Spec]) -> tuple[list[Spec], list[Spec]]:
+        """Returns the specs of the networks and services as the leader can check them while Docker Compose still
+        holds their ports and subnets. Without a takeover they are returned unchanged.
+        """
         if (takeover := self._takeover) is None:
             return networks, services
         return list(map(takeover.network_before, networks)), list(map(takeover.service_before, services))
 
     def _await_takeover(self, steps: DeploymentSteps) -> None:
-        """The hosts take a moment to report that the ports and subnets are free."""
+        """Waits until the leader accepts the steps with their ports and subnets, as the hosts take a moment to
+        report that these are free. Raises the leader's refusal after ``_REPORT_S``.
+        """
         until_s = time.monotonic() + _REPORT_S
         while True:
             try:
@@ -143,7 +155,9 @@ class StackDeployer:
             time.sleep(_POLL_S)
 
     def _check_external(self, networks: list[str], files: list[tuple[str, str]]) -> None:
-        """Raises CliError for missing external objects; ``files`` has kinds and names of secrets and configs."""
+        """Raises CliError if an external network, secret or config is missing, or such a network is not the
+        swarm's. Notes the ids of the ``files``, which are kinds and names of secrets and configs.
+        """
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
         replaced = self._takeover.external if self._takeover is not None else frozenset()
@@ -169,7 +183,7 @@ class StackDeployer:
             self._file_ids[kind, name] = found["ID"]
 
     def _missing_files(self, files: list[StackFile]) -> list[StackFile]:
-        """The secrets and configs that do not exist yet."""
+        """Returns the secrets and configs that do not exist yet, and notes the stored objects of the others."""
         for kind, spec, _ in files:
             found = self._found(f"{kind}s", spec["Name"])
             if found is not None:
@@ -178,7 +192,9 @@ class StackDeployer:
         return [file for file in files if file.key not in self._files]
 
     def _missing_networks(self, networks: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """The networks that do not exist yet. Raises CliError for one that exists without its encryption."""
+        """Returns the networks that do not exist yet. Raises CliError for a network that is to be encrypted, and
+        exists without encryption.
+        """
         present = {network["Name"]: network for network in listed(self._client, "networks", self._stack)}
         for spec in networks:
             if spec["Name"] in present:
@@ -192,8 +208,11 @@ class StackDeployer:
         files: list[StackFile],
         services: list[dict[str, Any]],
     ) -> None:
-        """Raises CliError for a part that the cluster would refuse, before anything is changed. Daemons of an
-        earlier release cannot check this, and refuse the part when it is created."""
+        """Has the leader check the changes without making them, and raises CliError for a part that it would
+        refuse.
+
+        Daemons of an earlier release cannot check this, and refuse the part when it is created.
+        """
         made = {(kind, spec["Name"]): f"new-{kind}-{spec['Name']}" for kind, spec, _ in files}
         stack = {
             "Removed": [service["Spec"]["Name"] for service in gone],
@@ -216,7 +235,7 @@ class StackDeployer:
     def _update_files(self, files: list[StackFile]) -> None:
         """Updates existing secrets and configs. This comes before any other change, as managers of an earlier
         release refuse changed content."""
-        # Those of other stacks first: they may be refused, and then nothing has changed yet.
+        # The files of other stacks come first: they may be refused, and then nothing has changed yet.
         for file in sorted(files, key=self.owns):
             kind, spec, found = file.kind, file.spec, self._files[file.key]
             version = str(found["Version"]["Index"])
@@ -233,7 +252,6 @@ class StackDeployer:
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
 
     def _create_networks(self, networks: list[dict[str, Any]]) -> None:
-        """Creates the networks."""
         for spec in networks:
             emit(f"Creating network {spec['Name']}")
             warn_of_labels(spec["Labels"], "network")
@@ -243,7 +261,7 @@ class StackDeployer:
                 raise failed(f"failed to create network {spec['Name']}", exc) from exc
 
     def _create_files(self, files: list[StackFile]) -> None:
-        """Creates secrets and configs."""
+        """Creates the secrets and configs, and notes their ids."""
         for kind, spec, _ in files:
             emit(f"Creating {kind} {spec['Name']}")
             warn_of_labels(spec["Labels"], kind)
@@ -256,7 +274,7 @@ class StackDeployer:
         return {service["Spec"]["Name"]: service for service in listed(self._client, "services", self._stack)}
 
     def _found(self, kind: str, name: str) -> Any:
-        """The object of exactly this name, or None."""
+        """Returns the object of this kind with exactly this name, or None if there is none."""
         try:
             found = self._client.one(kind, name)
         except DaemonError as exc:
@@ -267,7 +285,9 @@ class StackDeployer:
         return found if name in (found.get("Name"), found.get("Spec", {}).get("Name")) else None
 
     def _with_file_ids(self, spec: dict[str, Any], ids: dict[tuple[str, str], str]) -> dict[str, Any]:
-        """The spec with the ids of its secrets and configs; those in ``ids`` have precedence."""
+        """Returns the spec with the ids of its secrets and configs filled in. ``ids`` have precedence over the ids
+        that this deployer has noted.
+        """
         ids = {**self._file_ids, **ids}
         template = spec["TaskTemplate"]
         container = dict(template["ContainerSpec"])
@@ -280,6 +300,7 @@ class StackDeployer:
         return {**spec, "TaskTemplate": {**template, "ContainerSpec": container}}
 
     def _put_service(self, spec: dict[str, Any], request_of: RequestOf) -> str:
+        """Creates the service, or updates it if it exists, and returns its id."""
         name = spec["Name"]
         present = self.services.get(name)
         emit(f"Creating service {name}" if present is None else f"Updating service {name} (id: {present['ID']})")
@@ -304,8 +325,11 @@ class StackDeployer:
 def _check_domain_secrets(
     missing: list[StackFile], files: list[StackFile], services: list[dict[str, Any]]
 ) -> None:
-    """Raises CliError for a secret that cannot serve the domains which name it: a new certificate, or any
-    passwords. The leader's check does not see the contents of files."""
+    """Raises CliError if a secret that a service's domain labels name has invalid content. Certificates are
+    checked only if they are ``missing`` from the swarm, and password files always.
+
+    The leader's check does not see the contents of files.
+    """
     for spec in services:
         labels = spec.get("Labels") or {}
         for label, among in ((DOMAIN_CERTIFICATE_LABEL, missing), (DOMAIN_AUTH_LABEL, files)):
@@ -329,7 +353,9 @@ def _check_domain_secret(label: str, content: bytes, labels: dict[str, str]) -> 
 
 
 def _differs(file: StackFile, stored: FileSpec) -> str:
-    """The warning for a secret or config that keeps another content than its file has."""
+    """Returns the warning for a secret or config that was updated by hand, and so keeps another content than its
+    file has.
+    """
     name, driver = file.spec["Name"], file.spec.get("Templating")
     options = []
     if driver != stored.get("Templating"):
@@ -343,7 +369,10 @@ def _differs(file: StackFile, stored: FileSpec) -> str:
 
 
 def _require_encryption(spec: dict[str, Any], stored: Network) -> None:
-    """Docker ignores new options of an existing network, which here would leave its traffic in clear unnoticed."""
+    """Raises CliError if the spec asks for an encrypted network, and the ``stored`` network is not encrypted.
+
+    Docker ignores new options of an existing network, which here would leave its traffic in clear unnoticed.
+    """
     try:
         is_lacking = asks_encryption(spec["Options"]) and not asks_encryption(stored.get("Options") or {})
     except InvalidArgument as exc:

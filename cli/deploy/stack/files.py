@@ -13,7 +13,9 @@ from pyswarm.common.text import escaped
 
 
 def read_stack(name: str, files: tuple[str, ...]) -> tuple[LoadedConfig, Stack]:
-    """Prints their warnings. Raises CliError."""
+    """Loads and checks the files of the stack ``name``, and prints their warnings. Returns the loaded files and
+    the stack that they describe. Raises CliError.
+    """
     loaded = load(files, os.environ)
     for warning in (*loaded.warnings, *support.warnings(loaded.files)):
         click.echo(escaped(warning, keep="\n"), err=True)

@@ -16,8 +16,11 @@ Spec = dict[str, Any]
 
 
 def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
-    """The services, each after its dependencies and, if that allows it, after those whose ports or domains it
-    takes over, and a sidecar after its owner. ``present`` are the stack's services by name."""
+    """Returns the specs in the order in which they are sent: each service after its dependencies.
+
+    Unless that makes a cycle, a service also comes after the services whose ports or domains it takes over, and a
+    sidecar after its owner. ``present`` are the stack's services by name.
+    """
     by_name = {spec["Name"]: spec for spec in specs}
     dependencies = {
         name: [dependency["Service"] for dependency in spec.get("Pyswarm", {}).get("DependsOn", ())]
@@ -47,7 +50,9 @@ def in_order(specs: list[Spec], present: Mapping[str, Service]) -> list[Spec]:
 
 
 def _claims(spec: Mapping[str, Any]) -> set[str]:
-    """The published ports and domains of a service, and with a domain the proxy's ports."""
+    """Returns the published ports and the domains that a service occupies. A service with a domain also occupies
+    the proxy's ports.
+    """
     ports = {
         f"{port['PublishedPort']}/{port.get('Protocol') or 'tcp'}"
         for port in (spec.get("EndpointSpec") or {}).get("Ports") or ()

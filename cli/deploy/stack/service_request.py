@@ -13,7 +13,11 @@ if TYPE_CHECKING:
 
 
 class ServiceRequest(NamedTuple):
-    """``unresolved`` are the warnings of ``ImageResolver.put``."""
+    """What is sent to create or update one service: the spec, the registry credentials, and whether the service
+    takes a new build of its image.
+
+    ``unresolved`` are the warnings about an image whose digest the registry did not give.
+    """
 
     spec: dict[str, Any]
     auth: str
@@ -24,8 +28,9 @@ class ServiceRequest(NamedTuple):
 def service_request(
     spec: dict[str, Any], present: ServiceSpec | None, images: ImageResolver, resolve_image: str, auth: str
 ) -> ServiceRequest:
-    """The request that gives ``spec`` to a service whose spec is ``present``. ``resolve_image`` is a value of
-    ``--resolve-image``."""
+    """Returns the request that gives ``spec`` to a service whose spec is ``present``, or None for a new service.
+    The registry is asked for the image's digest as ``resolve_image``, a value of ``--resolve-image``, says.
+    """
     image = image_of(spec)
     spec = deepcopy(spec if present is None else _kept(spec, present))
     unresolved: list[str] = []
@@ -35,7 +40,9 @@ def service_request(
 
 
 def with_pulled_image(service: Service) -> ServiceSpec:
-    """The service's spec, with the digest that ``compose pull`` has found since it was deployed."""
+    """Returns a copy of the service's spec, with the image digest that ``compose pull`` has found since the
+    service was deployed, if any.
+    """
     spec = deepcopy(service["Spec"])
     if pulled := service.get("Pyswarm", {}).get("PulledImage"):
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = pulled
@@ -43,20 +50,21 @@ def with_pulled_image(service: Service) -> ServiceSpec:
 
 
 def image_of(spec: dict[str, Any]) -> str:
-    """The image in a service's spec."""
+    """Returns the image in a service's spec."""
     return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 
 def _is_of(image: str, present: ServiceSpec) -> bool:
-    """Whether the service was last deployed from a file with exactly this image."""
+    """Returns whether the service was last deployed from a file with exactly this image."""
     from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 
     return bool((present.get("Labels") or {}).get(IMAGE_LABEL) == image)
 
 
 def _kept(spec: dict[str, Any], present: ServiceSpec) -> dict[str, Any]:
-    """The new spec with present values that a stack file does not have: the number of forced updates, and the
-    digest and platforms that were found for its image."""
+    """Returns the new ``spec`` with the ``present`` values that a stack file does not have: the number of forced
+    updates and, if the image is the same, the digest and platforms that were found for it.
+    """
     template, old = spec["TaskTemplate"], present["TaskTemplate"]
     kept = {**template, "ForceUpdate": old.get("ForceUpdate", 0)}
     if _is_of(template["ContainerSpec"]["Image"], present):

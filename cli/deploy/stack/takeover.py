@@ -7,9 +7,12 @@ Spec = dict[str, Any]
 
 
 class Takeover(NamedTuple):
-    """``vacate`` frees the ``ports``, each a protocol and a number, and the subnets of the bridges with the names
-    ``networks``. It also replaces the bridges ``external`` by overlay networks.
-    It is called once nothing is left to prepare."""
+    """The ports and networks that a deployment takes over from Docker Compose, with the function that frees them.
+
+    ``vacate`` frees the ``ports``, each a protocol and a number, and the subnets of the bridges with the names
+    ``networks``. It also replaces the bridges ``external`` by overlay networks. It is called once nothing is left
+    to prepare.
+    """
 
     vacate: Callable[[], None]
     ports: frozenset[tuple[str, int]] = frozenset()
@@ -17,11 +20,15 @@ class Takeover(NamedTuple):
     external: frozenset[str] = frozenset()
 
     def network_before(self, spec: Spec) -> Spec:
-        """The network as the leader can check it before that."""
+        """Returns a network's spec as the leader can check it before ``vacate``: without its subnets, if a bridge
+        still holds them.
+        """
         return {key: value for key, value in spec.items() if key != "IPAM" or spec["Name"] not in self.networks}
 
     def service_before(self, spec: Spec) -> Spec:
-        """Likewise for a service."""
+        """Returns a service's spec as the leader can check it before ``vacate``: without the ports that are still
+        taken, and the external networks that are still bridges.
+        """
         attached = spec["TaskTemplate"].get("Networks", [])
         if (existing := [each for each in attached if each["Target"] not in self.external]) != attached:
             spec = {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Networks": existing}}

@@ -1,1 +1,1 @@
-"""Keeps the routes of a Traefik with the Docker provider working, or says what replaces them."""
+"""Keeps the routes of a Traefik that uses its Docker provider working, or says which labels replace them."""

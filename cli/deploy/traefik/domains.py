@@ -9,7 +9,7 @@ from pyswarm.common.text import abridged
 
 _OF_ROUTER = re.compile(r"traefik\.(http|tcp|udp)\.routers\.([^.]+)\.(.+)")
 _PORT = re.compile(r"traefik\.http\.services\.([^.]+)\.loadbalancer\.server\.port")
-#: Traefik 2 allows several arguments.
+#: Matches ``Host(...)`` and ``PathPrefix(...)`` in a rule. Traefik 2 allows several arguments.
 _MATCHER = re.compile(r"""(host|pathprefix)\(((?:[`"][^`"]*[`"],?)+)\)""", re.IGNORECASE)
 _ARGUMENT = re.compile(r"""[`"]([^`"]*)[`"]""")
 #: Rules that are a list of names, perhaps with one path. ``h`` and ``p`` stand for the matchers.
@@ -17,8 +17,11 @@ _SIMPLE_RULE = re.compile(r"h(\|\|h)*|(h|\(h(\|\|h)*\))(&&p)?|\(h&&p\)|p&&h")
 
 
 def without_traefik(name: str, container_labels: Mapping[str, str]) -> str:
-    """The warning for a service whose labels no Traefik reads. Applying them would open to everybody what a
-    middleware has protected."""
+    """Returns the warning for a service that has Traefik's labels but no Traefik on its networks. The warning
+    suggests equivalent ``pyswarm.domain`` labels.
+
+    The labels are only suggested, as applying them would open to everybody what a middleware has protected.
+    """
     labels = traefik_labels(container_labels)
     routers: dict[tuple[str, str], dict[str, str]] = {}
     for label, value in labels.items():
@@ -49,6 +52,9 @@ def without_traefik(name: str, container_labels: Mapping[str, str]) -> str:
 
 
 def _domains(rule: str, port: str) -> Iterator[str]:
+    """Yields the ``pyswarm.domain`` entries that are equivalent to a router's ``rule``; nothing unless the rule
+    has only host names and path prefixes in a simple form.
+    """
     rule = "".join(rule.split())
     if not _SIMPLE_RULE.fullmatch(_MATCHER.sub(lambda found: found[1][0].lower(), rule)):
         return

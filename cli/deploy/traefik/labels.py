@@ -12,19 +12,25 @@ from pyswarm.common.docker.traefik import NETWORK_LABEL, TRAEFIK_LABEL, traefik_
 Spec = dict[str, Any]
 
 _IMAGE = re.compile(r"(.*/)?traefik([:@][^/]*)?")
-#: Options, and the variables of the same names.
+#: These match Traefik's options that turn a provider on, and the environment variables of the same names.
 _DOCKER_PROVIDER = re.compile(r"(--|traefik_)providers[._]docker", re.IGNORECASE)
 _SWARM_PROVIDER = re.compile(r"(--|traefik_)providers[._](swarm|docker[._]swarmmode)", re.IGNORECASE)
 
 
 def container_labels(spec: Mapping[str, Any]) -> dict[str, str]:
-    """The labels that Traefik's Docker provider sees of the service."""
+    """Returns a copy of the labels of a service's containers, which are those that Traefik's Docker provider
+    sees.
+    """
     return dict(spec["TaskTemplate"]["ContainerSpec"].get("Labels") or {})
 
 
 def marked_if_traefik(spec: Spec) -> Spec:
-    """With the label by which the managers know Traefik. Its providers may be in a file, so it counts as using
-    Docker's unless its options name the swarm's."""
+    """Returns the spec with the label by which the managers recognize Traefik, if the service is a Traefik that
+    uses the Docker provider. Any other spec is returned unchanged.
+
+    Traefik's providers may be configured in a file, so its image counts as using the Docker provider unless its
+    options name the Swarm provider.
+    """
     container = spec["TaskTemplate"]["ContainerSpec"]
     words = [word for key in ("Command", "Args", "Env") for word in container.get(key, ())]
     settings = [word for word in words if not word.endswith("=false")]
@@ -35,18 +41,20 @@ def marked_if_traefik(spec: Spec) -> Spec:
 
 
 def networks_of(spec: Mapping[str, Any], specs: Mapping[str, Any], names: Mapping[str, str]) -> set[str]:
-    """The names of a service's networks; a sidecar has those of its owner among ``specs``. ``names`` are those of
-    the swarm's networks by id, as stored specs have ids."""
+    """Returns the names of a service's networks. A sidecar has the networks of its owner among ``specs``.
+    ``names`` maps network ids to names, as stored specs have ids.
+    """
     owner = specs.get((spec["TaskTemplate"].get("Pyswarm") or {}).get("NetworkService", ""), spec)
     targets = (attachment["Target"] for attachment in owner["TaskTemplate"].get("Networks") or ())
     return {names.get(target, target) for target in targets} - {"none"}
 
 
 def behind_traefik(spec: Spec, shared: Collection[str]) -> Spec:
-    """For a service that has the ``shared`` networks in common with Traefik.
+    """Returns the spec with the container labels that Traefik needs to route to the service: one of the ``shared``
+    networks, and Compose's names of the project and the service.
 
-    A task is also on the network that leads out, which Traefik cannot use but may choose. And it names routers
-    and services by Compose's labels: by the names of containers, two tasks would conflict.
+    A task is also on the egress network, which Traefik cannot use but may choose. And Traefik names routers and
+    services by Compose's labels: by the names of containers, two tasks would conflict.
     """
     labels, project = container_labels(spec), spec["Labels"][PROJECT_LABEL]
     if traefik_labels(labels).get(NETWORK_LABEL) not in shared:

@@ -24,7 +24,9 @@ if TYPE_CHECKING:
 
 
 class _Projects:
-    """The services of all projects, as they are once those ``wanted`` are deployed."""
+    """The services of all Compose projects as they will be once the specs ``wanted`` are deployed, and the
+    Traefiks among them (``proxies``).
+    """
 
     def __init__(self, client: Client, wanted: list[dict[str, Any]]) -> None:
         self.deployed: list[Service] = client.listed("services", {"label": [PROJECT_LABEL]})
@@ -35,7 +37,9 @@ class _Projects:
         self.proxies = [spec for spec in self._specs.values() if TRAEFIK_LABEL in spec["Labels"]]
 
     def shared(self, spec: Mapping[str, Any], proxy: Mapping[str, Any] | None = None) -> set[str]:
-        """The networks that a service has in common with that Traefik, or with any."""
+        """Returns the names of the networks that a service has in common with the Traefik ``proxy``, or with any
+        Traefik if that is None.
+        """
         of_proxies = (networks_of(each, self._specs, self._names) for each in ([proxy] if proxy else self.proxies))
         return networks_of(spec, self._specs, self._names) & set().union(*of_proxies)
 
@@ -45,7 +49,9 @@ def _has_routes(spec: Any) -> bool:
 
 
 def with_routes(client: Client, stack: Stack) -> tuple[Stack, list[str]]:
-    """The stack with the labels that Traefik and the managers need, and warnings. Changes nothing."""
+    """Returns the stack with the labels that Traefik and the managers need, and a warning for each service whose
+    Traefik labels no Traefik would read. Changes nothing in the swarm.
+    """
     specs = [marked_if_traefik(spec) for spec in stack.services]
     routed = [index for index, spec in enumerate(specs) if _has_routes(spec)]
     warnings = []
@@ -61,8 +67,12 @@ def with_routes(client: Client, stack: Stack) -> tuple[Stack, list[str]]:
 
 
 def connect_others(client: Client, stack: Stack) -> None:
-    """After the stack was deployed: gives the services that came before its Traefik what their next ``up`` would,
-    and warns of those that their data keeps on another host."""
+    """Adds the labels that Traefik needs to the services of other projects that share a network with a Traefik of
+    this stack. Call it after the stack was deployed.
+
+    It also warns of services whose data keeps them on another host than their Traefik, or than other services
+    behind it.
+    """
     names = {spec["Name"] for spec in stack.services}
     if not any(_has_routes(spec) or TRAEFIK_LABEL in spec["Labels"] for spec in stack.services):
         return
@@ -84,6 +94,9 @@ def connect_others(client: Client, stack: Stack) -> None:
 
 
 def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> None:
+    """Updates a deployed service with the labels that the Traefik ``proxy`` needs to reach it, unless it has them
+    already.
+    """
     present = dict(service["Spec"])
     if (spec := behind_traefik(present, shared)) == present:
         return
@@ -95,6 +108,9 @@ def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> 
 
 
 def _apart(client: Client, proxy: str, behind: list[str]) -> Iterator[str]:
+    """Yields a warning for each service ``behind`` a Traefik whose data is on another host than the data of the
+    Traefik, or else of the first service that has data. Traefik sees the containers of only one host.
+    """
     places = {
         claim["ServiceName"]: (volume["Pyswarm"]["Hostname"], volume["Name"])
         for volume in client.get("/pyswarm/volumes")["Volumes"]

@@ -1,5 +1,20 @@
-"""Decides from one snapshot after the other whether a project's services are up, on their way, or will never be.
-Pure."""
+"""Decides from one snapshot after the other whether a project's services are up, on their way, or will never be
+up. Pure.
+
+A service is up by the strict rule in ``common/services/readiness.py``. A scheduled job is always up. A service has
+failed if:
+
+- it was removed or stopped,
+- its update is paused, or has been rolled back,
+- a task has failed, and the restart policy gives its slot no other task,
+- the tasks of one slot were rejected ``MAX_REJECTIONS`` times,
+- a slot still crashes ``CRASH_TIMEOUT_S`` after its first crash and after the other services have started, or
+  ``MAX_CRASH_TIMEOUT_S`` after its first crash, or
+- a task has failed its health check while no other service was starting.
+
+Crashes and rejections from before the deployment do not count. The project is stuck if a service is blocked and
+nothing has moved for ``BLOCKED_TIMEOUT_S``.
+"""
 
 from __future__ import annotations
 
@@ -47,14 +62,14 @@ from pyswarm.common.services.stop_reasons import HELD, NOT_RESTARTED
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task, UpdateStatus
 
-#: Programs often exit until their database answers. So crashes count only once the other services have started,
-#: and for this long after that.
+#: How long a slot may go on crashing once the other services have started. Programs often exit until their
+#: database answers, so earlier crashes do not count.
 CRASH_TIMEOUT_S = 20.0
-#: The limit for that while other services are still starting.
+#: How long a slot may go on crashing even while other services are still starting.
 MAX_CRASH_TIMEOUT_S = 120.0
 #: How long tasks may be pending or held while nothing in the project moves.
 BLOCKED_TIMEOUT_S = 15.0
-#: The second attempt may be on another node.
+#: How many rejected tasks of one slot make the service fail. The second attempt may be on another node.
 MAX_REJECTIONS = 2
 
 _PAUSED = {"paused": "its update is paused", "rollback_paused": "its rollback is paused"}
@@ -73,7 +88,9 @@ class Phase(enum.Enum):
 
 
 class ServiceProgress(NamedTuple):
-    """A service's phase, and a line about it. ``task`` is the one whose log may explain a failure."""
+    """A service's phase, and a line that describes its progress. ``task`` is the task whose log may explain a
+    failure.
+    """
 
     phase: Phase
     text: str
@@ -81,7 +98,9 @@ class ServiceProgress(NamedTuple):
 
 
 class ProjectHealth:
-    """Follows the services ``names``. What had gone wrong ``before`` they were deployed does not count."""
+    """Tracks the phases of the services ``names`` over successive snapshots. Failures that the snapshot ``before``
+    the deployment shows already do not count.
+    """
 
     def __init__(self, names: Iterable[str], before: ProjectSnapshot, now: datetime) -> None:
         self._services = {name: _ServiceHealth(name, before, now) for name in names}
@@ -89,7 +108,7 @@ class ProjectHealth:
         self.statuses: dict[str, ServiceProgress] = {}
 
     def observe(self, snapshot: ProjectSnapshot, now: datetime) -> None:
-        """Updates ``statuses``."""
+        """Updates the phase and the progress line of each service in ``statuses`` from a new snapshot."""
         starting = {name for name, status in self.statuses.items() if status.phase is Phase.STARTING}
         self.statuses = {
             name: service.observe(snapshot, now, others_start=bool(starting - {name}))
@@ -101,20 +120,24 @@ class ProjectHealth:
             self._moved_at = now
 
     def note_outage(self, duration_s: float) -> None:
-        """Takes a time without a leader, in which no task could move, off the time that services are blocked."""
+        """Extends the timeout for blocked services by the duration of an outage, as no task could move without a
+        leader.
+        """
         self._moved_at += timedelta(seconds=duration_s)
 
     def in_phase(self, phase: Phase) -> list[str]:
-        """The names of the services in that phase."""
+        """Returns the names of the services that are in this phase."""
         return [name for name, status in self.statuses.items() if status.phase is phase]
 
     def is_stuck(self, now: datetime) -> bool:
-        """Whether services are blocked, and nothing is under way that could change that."""
+        """Returns whether a service is blocked, and nothing in the project has moved for ``BLOCKED_TIMEOUT_S``."""
         return bool(self.in_phase(Phase.BLOCKED)) and (now - self._moved_at).total_seconds() >= BLOCKED_TIMEOUT_S
 
 
 def halted(service: Service, snapshot: ProjectSnapshot) -> str:
-    """Why the swarm has stopped trying to run the service as it is specified; empty if it has not."""
+    """Returns why the swarm has stopped trying to run the service as specified: its update is paused, or a failed
+    task is not restarted. The result is empty if the swarm still tries.
+    """
     state = _update_of(service).get("State", "")
     if state in _PAUSED:
         return _PAUSED[state]
@@ -123,22 +146,26 @@ def halted(service: Service, snapshot: ProjectSnapshot) -> str:
 
 
 def is_complete_job(service: Service, snapshot: ProjectSnapshot) -> bool:
-    """Whether the service is a job whose present run has completed."""
+    """Returns whether the service is a job whose present run has completed."""
     completed = _completed_slots(service, snapshot)
     return is_job(mode_of(service["Spec"])) and len(completed) >= _wanted_count(service, snapshot, completed)
 
 
 def wanted_count(service: Service, snapshot: ProjectSnapshot) -> int:
-    """How many of the service's tasks must run or complete."""
+    """Returns how many of the service's tasks must run or complete."""
     return _wanted_count(service, snapshot, _completed_slots(service, snapshot))
 
 
 def has_health_check(task: Task) -> bool:
-    """Whether the task's spec has one. That of its image is not known here."""
+    """Returns whether the task's spec defines a health check. A health check of the image is not known here."""
     return bool(task["Spec"]["ContainerSpec"].get("Healthcheck", {}).get("Test", ["NONE"]) != ["NONE"])
 
 
 class _ServiceHealth:
+    """Tracks the failures and running times of one service's tasks, and derives the service's phase from each
+    snapshot.
+    """
+
     def __init__(self, name: str, before: ProjectSnapshot, now: datetime) -> None:
         self._name = name
         service = before.services.get(name)
@@ -158,6 +185,9 @@ class _ServiceHealth:
         self._has_update_failed = False
 
     def observe(self, snapshot: ProjectSnapshot, now: datetime, *, others_start: bool) -> ServiceProgress:
+        """Counts the service's new failures, and returns its phase and progress line. ``others_start`` says
+        whether another service is starting, which excuses crashes.
+        """
         service = snapshot.services.get(self._name)
         if service is None:
             return ServiceProgress(Phase.FAILED, "it was removed")
@@ -176,6 +206,9 @@ class _ServiceHealth:
         return self._failure(service, snapshot) or self._progress(service, snapshot, now)
 
     def _count(self, task: Task, now: datetime) -> None:
+        """Records a newly failed task, and marks the service as hopeless if the task's slot has failed too often
+        or for too long.
+        """
         self._counted.add(task["ID"])
         self._last_failed = task
         slot = slot_of(task)
@@ -192,6 +225,11 @@ class _ServiceHealth:
         )
 
     def _failure(self, service: Service, snapshot: ProjectSnapshot) -> ServiceProgress | None:
+        """Returns the progress of a service that has failed, or None if the service may still come up.
+
+        If an update has failed and no failed task is known yet, the first result is RESTARTING, so that the next
+        snapshot can name the task.
+        """
         update, task = _update_of(service), self._last_failed
         state = update.get("State", "")
         cause = f"{_name(task, snapshot)}: {_error(task)}" if task else update.get("Message", "")
@@ -293,7 +331,7 @@ def _wanted_count(service: Service, snapshot: ProjectSnapshot, completed: set[st
 
 
 def _given_up(service: Service, current: list[Task]) -> Task | None:
-    """A task that has failed, and whose slot gets no other; None if there is none."""
+    """Returns a failed task that is the newest of its slot and is not restarted, or None if there is none."""
     newest = {slot_of(task): task for task in current if not is_being_removed(task)}
     return next(
         (task for task in newest.values() if reason_to_stay_ended(task) and _counts_as_failure(task, service)),
@@ -302,11 +340,16 @@ def _given_up(service: Service, current: list[Task]) -> Task | None:
 
 
 def _counts_as_failure(task: Task, service: Service) -> bool:
-    """A task that exits with 0 has failed too, if it is meant to run for ever."""
+    """Returns whether the task has failed. A task that exits with 0 has failed too, if it is meant to run for
+    ever.
+    """
     return has_failed(task) or (is_complete(task) and not _has_completed(task, service))
 
 
 def _has_completed(task: Task, service: Service) -> bool:
+    """Returns whether the task has exited with 0 and may do so, because it belongs to a job or its restart
+    condition is not ``any``.
+    """
     spec = service["Spec"]
     may_end = is_job(mode_of(spec)) or task["Spec"]["RestartPolicy"]["Condition"] != "any"
     return may_end and is_complete(task) and not is_being_removed(task)
@@ -317,7 +360,9 @@ def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
 
 
 def _moves(task: Task, job: bool) -> bool:
-    """Whether the task gets further by itself."""
+    """Returns whether a task that does not serve makes progress by itself, instead of being blocked. ``job`` says
+    whether the task belongs to a job.
+    """
     if state_of(task) == "ready":
         return task["DesiredState"] != "ready" or (
             extras_of(task).get("Reason") == "restart" and not waits_for(task)
@@ -326,6 +371,7 @@ def _moves(task: Task, job: bool) -> bool:
 
 
 def _activity(task: Task) -> str:
+    """Returns the words for what a task that makes progress is doing, such as "preparing the image"."""
     if state_of(task) == "starting" and has_health_check(task):
         return "waiting for the health check"
     return {"preparing": "preparing the image", "running": "running"}.get(state_of(task), "starting")

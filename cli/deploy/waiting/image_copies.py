@@ -1,4 +1,4 @@
-"""Waits until the images of services are on the hosts that would take over."""
+"""Waits until the images of services have been copied to the hosts that would take over if a host is lost."""
 
 import time
 from collections.abc import Sequence
@@ -13,13 +13,16 @@ from pyswarm.cli.tasks.progress.images import arrival_state
 from pyswarm.common.text import escaped
 
 _POLL_S = 0.5
-#: Without progress. An engine reports none while it saves, pulls or unpacks an image.
+#: How long to wait while no copy makes progress. An engine reports no progress while it saves, pulls or unpacks an
+#: image.
 STALL_TIMEOUT_S = 300.0
 
 
 def wait_for_copies(client: Client, service_names: Sequence[str]) -> None:
-    """Shows the progress of each copy. One that cannot be made is a warning: the services run, and the leader
-    goes on trying."""
+    """Waits until the services' images are on the hosts that would take over, and shows the progress of each copy.
+
+    A copy that fails or stalls is only a warning: the services run, and the leader goes on trying.
+    """
     display, changed_s = Display(quiet=False), time.monotonic()
     coming: dict[str, Any] = {}
     while True:

@@ -1,4 +1,4 @@
-"""Shows services until all are up, or says why one is not."""
+"""Shows the progress of services until all are up, or says why a service is not up."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Service, Task
 
 _POLL_S = 0.5
-#: An answer that takes this long has waited for an election.
+#: A poll that takes this long is taken to have waited for an election.
 _OUTAGE_S = 3.0
-#: Most tasks start within this time. Meanwhile ``wait_for`` asks more often, and prints nothing.
+#: For how long ``wait_for`` prints nothing, and how often it polls meanwhile. Most tasks start within this time.
 _QUIET_S, _SHORT_POLL_S = 3.0, 0.1
 _LOG_LINES = 20
-#: Engines and registries have many words for a pull that lacks credentials.
+#: The words with which engines and registries refuse a pull that lacks credentials.
 _NO_ACCESS = ("pull access denied", "unauthorized", "no basic auth credentials")
 
 
@@ -45,8 +45,12 @@ def wait_until_up(
     is_changed: bool,
     timeout_s: int | None = None,
 ) -> ProjectSnapshot:
-    """Returns the stack's state once the services ``names`` are up, after a deployment to ``before``.
-    Raises CliError after it has printed why one is not, and Detached for Ctrl-C."""
+    """Shows the progress of the services ``names``, and returns a snapshot of the stack once all are up.
+
+    ``before`` is the stack's state before the deployment, and ``is_changed`` says whether the deployment has
+    changed anything. Prints the reason and raises CliError if a service fails, is stuck or is not up within
+    ``timeout_s``. Raises Detached for Ctrl-C.
+    """
     display = Display(quiet=False)
     # Lines that have scrolled out of the terminal cannot be updated.
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
@@ -86,8 +90,11 @@ def wait_until_up(
 
 
 def wait_until_settled(client: Client, names: list[str]) -> list[str]:
-    """Waits until each of the services, of whichever stack, is up or will not be. Returns the lines that say why
-    not. Jobs are not waited for, and what has gone wrong so far does not count. Raises Detached for Ctrl-C."""
+    """Waits until each of the services ``names``, of whichever stack, is up, has failed or is stuck. Returns the
+    error lines for the services that are not up.
+
+    Jobs are not waited for, and failures from before the call do not count. Raises Detached for Ctrl-C.
+    """
     display = Display(quiet=False)
     display.is_terminal &= len(names) < shutil.get_terminal_size().lines - 1
 
@@ -121,8 +128,12 @@ def wait_for(
     *,
     quiet: bool = False,
 ) -> ProjectSnapshot:
-    """Returns the stack's state once ``is_there`` was true for each of the services ``names``. Gives up when
-    ``up`` would, and prints only to standard error. What had gone wrong ``before`` does not count."""
+    """Polls the stack until ``is_there`` has been true for each of the services ``names``, and returns the last
+    snapshot.
+
+    Raises CliError if one of these services fails or is stuck, by the rules of ``compose up``. Failures that the
+    snapshot ``before`` shows already do not count. Progress goes only to standard error.
+    """
     health = ProjectHealth(with_dependencies(names, before.services), before, datetime.now(UTC))
     late, shown, quiet_until_s = names, set(), time.monotonic() + _QUIET_S
     while True:
@@ -144,11 +155,14 @@ def wait_for(
 
 
 def _causes(late: list[str], snapshot: ProjectSnapshot) -> list[str]:
-    """Those of the services that do not just wait for another one of them."""
+    """Returns the ``late`` services that depend on no other late service, and so are the cause of the delay."""
     return [name for name in late if dependencies_of(snapshot.services[name]).keys().isdisjoint(late)]
 
 
 def _report(client: Client, health: ProjectHealth, names: list[str], what: str) -> list[str]:
+    """Returns the error lines for the services ``names``, each with the leader's reasons or the end of a task's
+    log. ``what`` says what went wrong, such as "failed".
+    """
     lines = []
     for name in names:
         status = health.statuses[name]
@@ -163,6 +177,7 @@ def _report(client: Client, health: ProjectHealth, names: list[str], what: str) 
 
 
 def _why(client: Client, name: str) -> list[str]:
+    """Returns the leader's reasons why the service's tasks do not run, as indented lines."""
     found = client.get(f"/pyswarm/services/{quote(name, safe='')}/why")
     return [f"  {line}" for line in why_lines(found, name, datetime.now(UTC))]
 

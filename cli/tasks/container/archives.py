@@ -1,7 +1,7 @@
-"""Files on their way into containers and out of them, as the archives that engines send and take.
+"""Packs and unpacks the tar archives in which engines send files out of containers and take files in.
 
 Paths are understood as ``cp`` does: a directory is copied into a directory that exists, or becomes the new one;
-``DIRECTORY/.`` stands for what is in it.
+``DIRECTORY/.`` stands for the directory's content.
 """
 
 import base64
@@ -25,21 +25,22 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.tasks.running import RunningTask
 from pyswarm.common.command_lines import command_line, option
 
-#: In the mode of a file, as Go writes it: it is a folder.
+#: The bit that marks a directory in a file mode as Go writes it.
 _FOLDER = 1 << 31
 _STAT_HEADER = "x-docker-container-path-stat"
 _PIECE_BYTES = 1 << 16
-#: The runtime mounts these in every container; /dev/shm is one of those below them.
+#: The kernel's file systems, which the runtime mounts in every container. /dev/shm is below one of them.
 _KERNEL_MOUNTS = ("/dev", "/proc", "/sys")
 
 
 class TmpfsMounts:
-    """The paths of a container that an engine cannot copy to or from.
+    """Knows the paths of a container that are on a tmpfs, and refuses to copy to or from them.
 
     An engine copies through a view of the container that has its volumes and bind mounts, but no tmpfs. There it
     would read and write the directory that the tmpfs covers, and report success.
 
-    Made from ``Mounts`` of an inspected container. Paths are absolute, with their symbolic links resolved.
+    ``mounts`` are the ``Mounts`` of an inspected container. Paths are absolute, with their symbolic links
+    resolved.
     """
 
     def __init__(self, task_name: str, mounts: Iterable[Mapping[str, Any]]) -> None:
@@ -48,7 +49,7 @@ class TmpfsMounts:
         self._is_tmpfs |= {posixpath.normpath(mount["Destination"]): mount["Type"] == "tmpfs" for mount in mounts}
 
     def below(self, directory: str) -> list[str]:
-        """The tmpfs mounts of the service's spec that are inside a directory."""
+        """Returns the paths of the tmpfs mounts that the service's spec has inside a directory."""
         found = (path for path, is_tmpfs in self._is_tmpfs.items() if is_tmpfs and path not in _KERNEL_MOUNTS)
         return sorted(path for path in found if PurePosixPath(directory) in PurePosixPath(path).parents)
 
@@ -67,22 +68,28 @@ class TmpfsMounts:
             raise CliError(f"{mount} is a file system in memory, which the engine cannot write to; use: {command}")
 
     def _mount_of(self, path: str) -> str:
-        """The tmpfs that has the path; empty if the innermost mount is of another type, or there is none."""
+        """Returns the mount point of the tmpfs that the path is on; empty if the innermost mount is of another
+        type, or there is none.
+        """
         paths = map(str, (PurePosixPath(path), *PurePosixPath(path).parents))
         mount = next((each for each in paths if each in self._is_tmpfs), "")
         return mount if self._is_tmpfs.get(mount) else ""
 
 
 class Target(NamedTuple):
-    """Where an archive is unpacked, and the new name of its outermost entry; empty: it keeps its own, "." if only
-    its content is copied."""
+    """The directory in which an archive is unpacked, and the new name of the archive's outermost entry.
+
+    With an empty ``name`` the entry keeps its own name, and with "." only its content is copied.
+    """
 
     folder: str
     name: str
 
 
 def split_name(path: str) -> tuple[str, bool]:
-    """The last name in a path, and whether only the content of the folder is meant (``FOLDER/.``)."""
+    """Returns the last name in a path, and whether only the content of the directory is meant
+    (``DIRECTORY/.``).
+    """
     content_only = path.endswith("/.") or path == "."
     return posixpath.basename(posixpath.normpath(path)), content_only
 
@@ -90,7 +97,12 @@ def split_name(path: str) -> tuple[str, bool]:
 def target_of(
     path: str, is_folder: Callable[[str], bool | None], source_is_folder: bool, content_only: bool
 ) -> Target:
-    """Where to put a copy at ``path``. ``is_folder`` says it of a path there; None: it does not exist."""
+    """Returns where and under which name to unpack a copy whose destination is ``path``. Raises CliError if ``cp``
+    would refuse the copy.
+
+    ``is_folder`` says whether a path at the destination is a directory, and returns None if the path does not
+    exist.
+    """
     found = is_folder(path)
     if found:
         return Target(path, "." if content_only else "")
@@ -109,7 +121,7 @@ def target_of(
 
 
 def renamed(name: str, target: Target) -> str:
-    """The name of an archive's entry after its outermost one was renamed."""
+    """Returns the name of an archive's entry once the outermost entry has the target's name."""
     first, slash, rest = name.partition("/")
     return posixpath.normpath(posixpath.join(target.name or first, rest)) if slash else target.name or first
 
@@ -118,19 +130,19 @@ def renamed(name: str, target: Target) -> str:
 
 
 def archive(client: Client, task: RunningTask, path: str) -> HttpReply:
-    """The archive of a file or folder in a container."""
+    """Requests the archive of a file or directory in a container, and returns the reply that streams it."""
     return client.stream(f"/containers/{quote(task.container)}/archive", {"path": path})
 
 
 class _Reader:
-    """Lets ``tarfile`` read an archive as it comes."""
+    """A file object from which ``tarfile`` reads an archive as it arrives from the daemon."""
 
     def __init__(self, client: Client, reply: HttpReply) -> None:
         self._client = client
         self._reply = reply
 
     def read(self, size: int) -> bytes:
-        """At most ``size`` bytes; fewer only at the end."""
+        """Returns the next ``size`` bytes, or fewer at the end of the archive."""
         pieces: list[bytes] = []
         while size and (data := self._client.received(partial(self._reply.read_some, size))):
             pieces.append(data)
@@ -156,10 +168,11 @@ def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, k
 
 
 def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bool) -> Iterator[tarfile.TarInfo]:
-    """The files with the names that they get on this host. What is in a file's way is removed just before.
+    """Yields the archive's entries with the names and owners that they get on this host, and removes a file that
+    is in an entry's way just before.
 
-    Raises ``TarError`` for one that would be written, or is linked to a file, outside the target's folder, as the
-    container may not be trusted.
+    Raises ``TarError`` for an entry that would be written outside the target's directory, or is a hard link to a
+    file outside it, as the container may not be trusted.
     """
     folder = os.path.realpath(target.folder)
     for file in files:
@@ -186,7 +199,9 @@ def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bo
 
 
 def _inside(directory: str, name: str) -> str:
-    """Resolves a path below a directory. Raises ``TarError`` if it, or a link on the way, leads outside."""
+    """Returns the real path of ``name`` in a directory. Raises ``TarError`` if the name, or a link on the way,
+    leads outside the directory.
+    """
     path = os.path.realpath(os.path.join(directory, name))
     if os.path.commonpath((directory, path)) != directory:
         raise tarfile.ExtractError(f"{name} is outside")
@@ -194,7 +209,11 @@ def _inside(directory: str, name: str) -> str:
 
 
 def _make_room(path: str, *, is_directory: bool) -> None:
-    """Removes an earlier file, so that it is not written through if it is a link. A directory stays."""
+    """Prepares a path for an entry of an archive: removes an earlier file, so that a link is not written through,
+    or makes an existing directory writable.
+
+    Raises ``TarError`` if a file would replace a directory, or a directory would replace a file or link.
+    """
     try:
         mode = os.lstat(path).st_mode
     except FileNotFoundError:
@@ -218,6 +237,7 @@ def _extract(files: tarfile.TarFile, checked: Iterable[tarfile.TarInfo], folder:
 
 
 def _here(path: str) -> bool | None:
+    """Returns whether a path on this host is a directory, or None if the path does not exist."""
     return os.path.isdir(path) if os.path.lexists(path) else None
 
 
@@ -225,7 +245,7 @@ def _here(path: str) -> bool | None:
 
 
 class _Writer:
-    """Lets ``tarfile`` send an archive as it is made."""
+    """A file object through which ``tarfile`` sends an archive as it is made."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
@@ -244,8 +264,11 @@ def pack(
     keep_owner: bool,
     check: Callable[[str], None] = lambda _name: None,
 ) -> None:
-    """Makes the archive of a file or folder of this host. ``check`` gets all names before anything is sent. Raises
-    CliError for a file that cannot be read, and the errors of ``check`` and ``send``."""
+    """Makes the archive of a file or directory of this host, and passes it to ``send`` piece by piece.
+
+    ``check`` gets all names before anything is sent. Raises CliError for a file that cannot be read, and the
+    errors of ``check`` and ``send``.
+    """
     try:
         for _, name in _entries(source, target):
             check(name)
@@ -274,13 +297,14 @@ def _pack(source: str, target: Target, send: Callable[[bytes], None], *, keep_ow
 
 
 def _entries(source: str, target: Target) -> Iterator[tuple[str, str]]:
-    """The path of each file to copy, and its name in the archive."""
+    """Yields the path of each file to copy, and its name in the archive."""
     root = target.name or os.path.basename(os.path.abspath(source))
     for path in _with_all_below(source):
         yield path, os.path.normpath(os.path.join(root, os.path.relpath(path, source)))
 
 
 def _with_all_below(source: str) -> Iterator[str]:
+    """Yields the path and all paths below it, without following symbolic links."""
     yield source
     if os.path.isdir(source) and not os.path.islink(source):
         for name in sorted(os.listdir(source)):
@@ -288,7 +312,9 @@ def _with_all_below(source: str) -> Iterator[str]:
 
 
 class _Relay(RawIOBase):
-    """Lets ``tarfile`` read an archive while it is sent on unchanged."""
+    """A stream that passes all bytes that are read from it to ``send``, so that ``tarfile`` can inspect an archive
+    while it is sent on unchanged.
+    """
 
     def __init__(self, read: Callable[[int], bytes], send: Callable[[bytes], None]) -> None:
         self._read = read
@@ -305,7 +331,7 @@ class _Relay(RawIOBase):
 
 
 def relay(read: Callable[[int], bytes], send: Callable[[bytes], None], check: Callable[[str], None]) -> None:
-    """Sends an archive that somebody else has made, and calls ``check`` with each name in it."""
+    """Copies a ready-made archive from ``read`` to ``send``, and calls ``check`` with each name in the archive."""
     stream = BufferedReader(_Relay(read, send), _PIECE_BYTES)
     # tarfile would decompress each piece whole, which can be gigabytes.
     content: Any = Decompressed(stream)
@@ -321,7 +347,7 @@ def relay(read: Callable[[int], bytes], send: Callable[[bytes], None], check: Ca
 
 
 def _stat(client: Client, task: RunningTask, path: str) -> Any:
-    """What the engine says about a path in a container; None if it does not exist."""
+    """Returns the engine's description of a path in a container, or None if the path does not exist."""
     try:
         headers = client.head(f"/containers/{quote(task.container)}/archive", {"path": path})
     except DaemonError as exc:
@@ -332,7 +358,9 @@ def _stat(client: Client, task: RunningTask, path: str) -> Any:
 
 
 def there(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
-    """Says of a path in a container whether it is a folder; None: it does not exist."""
+    """Returns a function that says whether a path in the task's container is a directory. That function follows
+    symbolic links, and returns None for a path that does not exist.
+    """
 
     def is_folder(path: str) -> bool | None:
         found = _stat(client, task, path)
@@ -344,7 +372,9 @@ def there(client: Client, task: RunningTask) -> Callable[[str], bool | None]:
 
 
 def resolved(client: Client, task: RunningTask, path: str) -> str:
-    """The absolute path in a container without symbolic links, such as /run/app for /var/run/app."""
+    """Returns a path in a container as an absolute path without symbolic links, such as /run/app for
+    /var/run/app.
+    """
     real = "/"
     for name in filter(None, posixpath.normpath(f"/{path}").split("/")):
         real = posixpath.join(real, name)
@@ -354,9 +384,12 @@ def resolved(client: Client, task: RunningTask, path: str) -> str:
 
 
 def tmpfs_mounts(client: Client, task: RunningTask) -> TmpfsMounts:
-    """The mounts of a container that hide what the engine copies."""
+    """Inspects the task's container, and returns its tmpfs mounts, which the engine cannot copy to or from. Raises
+    CliError unless the user is an admin.
+    """
     container = client.get(f"/containers/{quote(task.container)}/json")
-    # Others are shown no mounts, and the refusal of their next request, a HEAD, would have no text.
+    # Only admins are shown the mounts. For other users, the refusal of the next request, a HEAD, would have no
+    # text.
     if "Mounts" not in container:
         raise CliError("copying files from or to a task needs the role admin")
     return TmpfsMounts(task.name, container["Mounts"] or ())

@@ -19,7 +19,8 @@ from pyswarm.cli.shared.errors import CliError, DaemonError
 from pyswarm.cli.shared.output import write_bytes
 
 _PIECE_BYTES = 1 << 16
-#: As in ``common.docker.log_frames``, which takes as long to import as all other modules of this command.
+#: The size of a frame's header, and the number of standard error. They repeat ``common.docker.log_frames``, which
+#: takes as long to import as all other modules of this command.
 _HEADER_BYTES, _STDERR = 8, 2
 _PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 _INTERRUPTS = 3
@@ -28,15 +29,17 @@ _RESIZE_PAUSES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.5)
 
 
 class OutputSplitter:
-    """Splits the output of a process without a terminal into that for standard output and for standard error. A
-    part of a frame is given at once, as its rest may come much later."""
+    """Splits the framed output of a process without a terminal into standard output and standard error.
+
+    The beginning of a frame is passed on at once, as its rest may come much later.
+    """
 
     def __init__(self) -> None:
         self._head = b""
         self._left = 0
 
     def feed(self, data: bytes) -> Iterator[tuple[int, memoryview]]:
-        """The number of the stream and the text of each frame, or of a part."""
+        """Yields the stream number and the text of each frame, or part of a frame, in the received ``data``."""
         view, at = memoryview(data), 0
         while at < len(data):
             if not self._left:
@@ -58,8 +61,9 @@ class OutputSplitter:
 
 
 def attach(client: Client, exec_id: str, *, with_input: bool, with_tty: bool) -> None:
-    """Starts a process that was created, and returns at the end of its output. Signals that this command receives
-    are passed on to the process."""
+    """Starts the exec process ``exec_id``, connects this command's input and output with it, and returns at the
+    end of its output. Signals that this command receives are passed on to the process.
+    """
     with raw_terminal(with_tty and with_input), _signals_passed_on(client.host, exec_id):
         connection = client.hijack(f"/exec/{exec_id}/start", {"Detach": False, "Tty": with_tty})
         relay(client, connection, f"/exec/{exec_id}/resize", with_input=with_input, with_tty=with_tty)
@@ -85,6 +89,7 @@ def relay(
 
 
 def _send_input(sock: SocketLike) -> None:
+    """Copies standard input to the socket, and shuts down the socket's sending side at the end of the input."""
     with suppress(OSError):  # the process has ended, which the output shows as well
         while data := os.read(0, _PIECE_BYTES):
             sock.sendall(data)
@@ -93,12 +98,14 @@ def _send_input(sock: SocketLike) -> None:
 
 @contextmanager
 def raw_terminal(wanted: bool) -> Iterator[None]:
-    """Lets the container's terminal handle all keys, such as Ctrl-C, and puts ours back in order at the end."""
+    """Puts the local terminal into raw mode for the ``with`` block if ``wanted``, so that the container's terminal
+    handles all keys, such as Ctrl-C.
+    """
     if not wanted:
         yield
         return
     before = termios.tcgetattr(0)
-    # At once, as the default would drop what was typed ahead.
+    # TCSANOW applies the mode at once. The default would drop what the user has typed ahead.
     tty.setraw(0, termios.TCSANOW)
     try:
         yield
@@ -108,7 +115,9 @@ def raw_terminal(wanted: bool) -> Iterator[None]:
 
 @contextmanager
 def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
-    """Passes signals on. If the process does not end at the third Ctrl-C, this command does."""
+    """Forwards this command's signals to the exec process during the ``with`` block. The third Ctrl-C raises
+    KeyboardInterrupt instead, so that the user can leave a process that does not end.
+    """
     interrupts = 0
 
     def pass_on(number: int, _frame: Any) -> None:
@@ -116,7 +125,7 @@ def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
         interrupts += number == signal.SIGINT
         if interrupts == _INTERRUPTS:
             raise KeyboardInterrupt
-        # Output goes on meanwhile.
+        # A thread sends the signal, so that the output goes on meanwhile.
         name = signal.Signals(number).name
         threading.Thread(target=send_signal, args=(host, exec_id, name), daemon=True).start()
 
@@ -129,8 +138,11 @@ def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
 
 
 def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
-    """Sends a signal to the process. Tries again for a while, as it may not have started yet, or a manager may be
-    away. If an answer is lost, the process may get the signal twice."""
+    """Sends the signal ``name`` to an exec process, and prints a message if that fails.
+
+    It retries for a while, as the process may not have started yet, or a manager may be away. If an answer is
+    lost, the process may get the signal twice.
+    """
     for pause_s in (*_SIGNAL_PAUSES_S, None):
         try:
             with closing(Client(host)) as client:
@@ -147,7 +159,7 @@ def send_signal(host: DaemonHost, exec_id: str, name: str) -> None:
 
 
 def _follow_size(host: DaemonHost, resize_path: str) -> None:
-    """Gives the container's terminal the size of ours, now and whenever it changes."""
+    """Gives the container's terminal the size of the local terminal, now and whenever that size changes."""
     changed = threading.Event()
     changed.set()
     signal.signal(signal.SIGWINCH, lambda *_: changed.set())
@@ -155,7 +167,9 @@ def _follow_size(host: DaemonHost, resize_path: str) -> None:
 
 
 def _tell_sizes(client: Client, resize_path: str, changed: threading.Event) -> None:
-    """Tells the engine each new size, several times if need be: the process may not have started yet."""
+    """Sends the local terminal's size to the engine whenever ``changed`` is set. A failed request is retried, as
+    the process may not have started yet.
+    """
     while changed.wait():
         for pause_s in _RESIZE_PAUSES_S:
             changed.clear()

@@ -1,1 +1,1 @@
-"""Shows how a service converges."""
+"""Shows the progress of services, drains, image copies and long operations while a command waits for them."""

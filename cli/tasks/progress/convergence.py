@@ -1,6 +1,7 @@
-"""Shows how a service converges, in docker's words.
+"""Waits until a service has converged, and shows its progress in Docker's words.
 
 On a terminal, lines are updated in place; otherwise each change is a line of its own.
+``common/services/readiness.py`` compares this wait with that of ``compose up``.
 """
 
 from __future__ import annotations
@@ -34,7 +35,9 @@ _SETTLED_S = 3.0
 
 
 class Display:
-    """Lines with names, in the order in which they first appeared."""
+    """Prints progress lines of the form ``key: text``. On a terminal, a key's line is updated in place; otherwise
+    each change is a new line.
+    """
 
     def __init__(self, quiet: bool) -> None:
         self._quiet = quiet
@@ -60,7 +63,7 @@ class Display:
             print(line, flush=True)
         else:
             up = len(self._lines) - list(self._lines).index(key)
-            # Up to the line, erase it, write, and back down.
+            # The escape sequences move up to the line, erase it, and move back down after the new text.
             print(f"\x1b[{up}A\r\x1b[2K{line}\x1b[{up}B\r", end="", flush=True)
 
     def say(self, text: str) -> None:
@@ -78,12 +81,15 @@ def wait_converged(
     is_forced: bool = False,
     last_lines: Sequence[str] = (),
 ) -> bool:
-    """Returns once every wanted task of the current spec has run for the monitor period, or a job is complete.
-    Raises CliError for tasks that failed for good, for an update that is paused or leaves tasks failing, and for
-    one that is rolled back, unless a rollback was requested. ``last_lines`` are shown after success, unless the
-    service's domains are unavailable. A scheduled job is waited for only after an update that ``is_forced``.
+    """Shows a service's progress, and returns True once every wanted task of the current spec has run for the
+    monitor period, or a job is complete.
 
-    An interrupt ends the wait, as with docker, and returns False; the service goes on converging.
+    Raises CliError for tasks that failed for good, for an update that is paused or leaves tasks failing, and for
+    an update that is rolled back, unless the user has ``asked_back`` for a rollback. ``last_lines`` are shown
+    after success, unless the service's domains are unavailable. A scheduled job is waited for only after an update
+    that ``is_forced``.
+
+    Ctrl-C ends the wait, as with Docker, and returns False; the service goes on converging.
     """
     display = Display(quiet)
     try:
@@ -99,8 +105,9 @@ def wait_converged(
 
 
 def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = False) -> list[str]:
-    """Waits for one service after the other, given as id and name; returns the errors. An interrupt ends the
-    wait."""
+    """Waits until one service after the other has converged, and returns an error line for each service that has
+    not. ``services`` maps ids to names. Ctrl-C ends the whole wait.
+    """
     errors = []
     for service_id, name in services.items():
         try:
@@ -112,7 +119,9 @@ def wait_all_converged(client: Client, services: dict[str, str], quiet: bool = F
 
 
 def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOutcome, is_forced: bool) -> Service:
-    """Returns the service as it was last seen."""
+    """Polls the service and shows its progress until it has converged, and returns the service as it was last
+    seen. Raises CliError if the service or its update fails.
+    """
     view: ProgressView | None = None
     run = None
     since = settled_since = 0.0
@@ -157,7 +166,9 @@ def _watch(client: Client, service_id: str, display: Display, outcome: UpdateOut
 
 
 def _poll(client: Client, service_id: str) -> tuple[Service, list[Task], list[Node]]:
-    """The service, the tasks of its current spec, and all nodes."""
+    """Returns the service, the tasks of its current spec, and all nodes. Raises CliError if the service was
+    removed or stopped.
+    """
     try:
         service = client.one("services", service_id)
     except DaemonError as exc:

@@ -29,18 +29,22 @@ if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Task
 
 _POLL_S = 0.5
-#: Longer than the managers wait for a replacement, and than databases take to stop.
+#: How long a drain may make no progress. That is longer than the managers wait for a replacement, and than
+#: databases take to stop.
 STUCK_AFTER_S = 900.0
 
 
 class _Progress(NamedTuple):
-    """What became of the tasks of a node. ``stopped`` are those without a replacement, as of global services.
-    ``obstacles`` says for each slot that runs nowhere else why its replacement does not start."""
+    """What has become of the tasks of a drained node so far.
+
+    ``moved`` and ``stopped`` count the tasks with and without a replacement; a global service's task gets none.
+    ``obstacles`` says for each slot that runs nowhere else why its replacement does not start.
+    """
 
     moved: int
     stopped: int
     obstacles: dict[str, str]
-    #: What the drain still waits for, each after its rank.
+    #: A rank and a line for each slot that the drain still waits for. The line with the lowest rank is shown.
     awaited: list[tuple[int, str]]
 
     @property
@@ -50,7 +54,9 @@ class _Progress(NamedTuple):
 
 
 def tasks_on(client: Client, node: Node) -> list[Task]:
-    """The tasks still on a node: those wanted there or not ended. A node that is down does not report ends."""
+    """Returns the node's tasks that have not ended. On a node that is down only wanted tasks count, as such a node
+    cannot report that a task has ended.
+    """
     is_down = node["Status"]["State"] == "down"
     return [
         task
@@ -60,7 +66,7 @@ def tasks_on(client: Client, node: Node) -> list[Task]:
 
 
 def wait_drained(client: Client, node_id: str, name: str, before: Sequence[Task], display: Display) -> None:
-    """Follows a drain until it ends, or until Ctrl-C."""
+    """Shows the progress of a node's drain until the drain ends. Ctrl-C ends only the wait."""
     try:
         follow_drain(client, node_id, name, before, display)
     except KeyboardInterrupt:
@@ -69,8 +75,11 @@ def wait_drained(client: Client, node_id: str, name: str, before: Sequence[Task]
 
 
 def follow_drain(client: Client, node_id: str, name: str, before: Sequence[Task], display: Display) -> None:
-    """Shows progress until the node is empty and every replacement runs or cannot start. Warns of the slots that
-    then run nowhere. ``before`` are the node's tasks from before the drain. Raises CliError if it is stuck."""
+    """Shows progress until the node is empty and every replacement runs or cannot start, and then warns of the
+    slots that run nowhere.
+
+    ``before`` are the node's tasks from before the drain. Raises CliError if the drain is stuck.
+    """
     drained = {task["ID"]: task for task in before}
 
     def poll() -> _Progress:
@@ -105,6 +114,9 @@ def _summary(progress: _Progress, total: int) -> str:
 
 
 def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, Task]) -> _Progress:
+    """Looks up the replacements of the ``drained`` tasks, and returns how far the drain has got. ``remaining`` are
+    the tasks that are still on the node, by id.
+    """
     moved = stopped = 0
     obstacles: dict[str, str] = {}
     awaited: list[tuple[int, str]] = []
@@ -126,7 +138,11 @@ def _progress(client: Client, drained: Sequence[Task], remaining: Mapping[str, T
 
 
 def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tuple[int, str]:
-    """Why a slot is waited for, after a rank that is lowest for what holds up the others."""
+    """Returns a rank and the reason why the drain waits for a slot. The rank is lowest for the reason that holds
+    up the other slots.
+
+    ``task`` is the slot's task on the drained node, or None if that task has ended.
+    """
     is_replaced = bool(successors) and _has_started(successors[-1])
     if task is not None and (is_replaced or not is_wanted(task)):
         return 2, "its task is stopping"
@@ -136,7 +152,7 @@ def _reason(task: Task | None, successors: Sequence[Task], obstacle: str) -> tup
 
 
 def _service(client: Client, service_id: str) -> tuple[str, dict[str, list[Task]]]:
-    """A service's name and its tasks by slot. A service that was removed has none."""
+    """Returns a service's name and its tasks by slot. Both are empty if the service was removed."""
     if not service_id:
         return "", {}
     try:
@@ -153,7 +169,7 @@ def _service(client: Client, service_id: str) -> tuple[str, dict[str, list[Task]
 
 
 def _successors(task: Task, of_slot: Sequence[Task]) -> list[Task]:
-    """The later tasks of the slot that are not on the drained node, oldest first."""
+    """Returns the tasks of the slot that are newer than ``task`` and not on its node, oldest first."""
     created_at = parse_time(task["CreatedAt"])
     later = (
         other
@@ -170,7 +186,9 @@ def _has_started(task: Task) -> bool:
 
 
 def _obstacle(successors: Sequence[Task]) -> str:
-    """Why the newest task does not run; empty if it does, or is only being started."""
+    """Returns why the newest of a slot's replacement tasks does not run; empty if there is none, or if it runs or
+    is only being started.
+    """
     if not successors or _has_started(newest := successors[-1]):
         return ""
     if reason := obstacle_of(newest):

@@ -13,14 +13,17 @@ from pyswarm.common.command_lines import command_line
 from pyswarm.common.values.sizes import human_size
 
 _POLL_S = 0.25
-#: Without a terminal each update is a line, so numbers are updated less often.
+#: How often the numbers are updated without a terminal, where each update is a line of its own.
 _LINE_INTERVAL_S = 5.0
 _UNFINISHED = ("running", "aborting")
 
 
 def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool = False) -> Any:
-    """Returns the operation once it has completed, after its warnings. Raises CliError if it fails or is
-    cancelled. With ``detach`` it goes on in the background, and None is returned."""
+    """Shows an operation's progress and warnings, and returns the operation once it has completed. Raises CliError
+    if it fails or is cancelled.
+
+    With ``detach``, only the operation's id is printed and None is returned.
+    """
     if detach:
         emit(operation["ID"])
         return None
@@ -32,7 +35,9 @@ def follow(client: Client, operation: Any, *, detach: bool = False, quiet: bool 
 
 
 def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
-    """Returns the operation once it has ended in any way, after its warnings. Raises Detached after Ctrl-C."""
+    """Shows an operation's progress and warnings, and returns the operation once it has ended in any way. Raises
+    Detached after Ctrl-C.
+    """
     display, title = Display(quiet), f"{operation['Kind']} of {operation['Name']}"
     path, short_id = f"/pyswarm/operations/{operation['ID']}", truncated_id(operation["ID"])
     shown, shown_s = ("", ""), -math.inf
@@ -57,7 +62,9 @@ def wait_ended(client: Client, operation: Any, *, quiet: bool = False) -> Any:
 
 
 def described(operation: Any) -> str:
-    """The step of an operation with its bytes and rate; of one that has ended, its error or result."""
+    """Returns a line about an operation: its step with its bytes and rate or, once it has ended, its error or
+    result.
+    """
     if operation["State"] not in _UNFINISHED:
         return str(operation["Error"] or operation["Result"])
     progress = operation["Progress"]

@@ -24,7 +24,7 @@ from pyswarm.common.services.stop_reasons import NOT_RESTARTED
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Node, Service, Task, Version
 
-#: With more tasks than this, only the sum is shown.
+#: The most tasks that get a line each. With more tasks, only the sum is shown.
 _MAX_TASK_LINES = 20
 _RUNNING = rank("running")
 _COMPLETE = rank("complete")
@@ -45,7 +45,9 @@ class Lines(Protocol):
 
 
 class ServiceSnapshot:
-    """The state of the cluster at one moment: the service, its tasks of the current spec, and all nodes."""
+    """A service at one moment, with the tasks of its current spec, the names of all nodes, and the ids of the
+    nodes that are not down (``active``).
+    """
 
     def __init__(
         self, service: Service, tasks: list[Task], nodes: Iterable[Node], rolling_back: bool = False
@@ -80,11 +82,11 @@ class ProgressView(Protocol):
         """Shows the progress; returns True when all wanted tasks run or are complete."""
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """Why the tasks will never all run or be complete; empty while they still may."""
+        """Returns why the tasks will never all run or be complete; empty while they still may."""
 
 
 def view_of(service: Service) -> ProgressView:
-    """The view for the mode of a service."""
+    """Returns a new progress view for the service's mode."""
     views: dict[str, Callable[[], ProgressView]] = {
         "global": GlobalProgress, "replicated-job": ReplicatedJobProgress, "global-job": GlobalJobProgress,
     }  # fmt: skip
@@ -92,13 +94,17 @@ def view_of(service: Service) -> ProgressView:
 
 
 class ReplicatedProgress:
-    """Lines ``1/6``, numbered in the order in which the slots were first seen."""
+    """Shows the progress of a replicated service: a sum, and a line such as ``1/6`` for each slot, numbered in the
+    order in which the slots were first seen.
+    """
 
     def __init__(self) -> None:
         self._slots: dict[int, int] = {}
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """See ProgressView."""
+        """Shows the progress, and returns whether exactly the wanted number of slots run or have ended for good
+        without an error.
+        """
         wanted = int(seen.service["Spec"]["Mode"]["Replicated"].get("Replicas", 1))
         current = _newest([t for t in seen.tasks if _may_count(t, seen)], _slot)
         errors = _last_errors(seen.tasks, _slot)
@@ -117,15 +123,17 @@ class ReplicatedProgress:
         return running == wanted
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """See ProgressView."""
+        """Returns why some slots will never run; empty while they still may."""
         return _given_up(_newest(seen.tasks, _slot), seen, _slot)
 
 
 class GlobalProgress:
-    """A line for each node, by its name."""
+    """Shows the progress of a global service: a sum, and a line for each node."""
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """See ProgressView. Only the tasks show which nodes are to have one."""
+        """Shows the progress, and returns whether the task of each node runs or has ended for good without an
+        error. Only the tasks show which nodes are to have a task.
+        """
         current = _newest(seen.tasks, _node)
         if not current:
             lines.set("overall progress", "waiting for new tasks")
@@ -143,15 +151,17 @@ class GlobalProgress:
         return running == len(current)
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """See ProgressView."""
+        """Returns why the tasks of some nodes will never run; empty while they still may."""
         return _given_up(_newest(seen.tasks, _node), seen, _node)
 
 
 class ReplicatedJobProgress:
-    """How many tasks are complete, how many are active, and a line for each."""
+    """Shows the progress of a replicated job: how many tasks are complete, how many are active, and a line for
+    each task.
+    """
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """See ProgressView."""
+        """Shows the progress, and returns whether the job has all its completions."""
         spec = seen.service["Spec"]
         at_once, total = concurrent_of(spec), completions_of(spec)
         current = _furthest_behind(seen.of_this_run, _slot)
@@ -171,18 +181,20 @@ class ReplicatedJobProgress:
         return done == total
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """See ProgressView."""
+        """Returns why the job will never be complete; empty while it still may."""
         return _failed_job(_furthest_behind(seen.of_this_run, _slot))
 
 
 class GlobalJobProgress:
-    """The progress of a job with a task on each node. Nodes that join later are not waited for."""
+    """Shows the progress of a global job, which has a task on each node. Nodes that join later are not waited
+    for.
+    """
 
     def __init__(self) -> None:
         self._nodes: set[str] = set()
 
     def show(self, seen: ServiceSnapshot, lines: Lines) -> bool:
-        """See ProgressView."""
+        """Shows the progress, and returns whether the job is complete on all nodes that had a task at first."""
         current = _furthest_behind(seen.of_this_run, _node)
         if not self._nodes:
             if not current:
@@ -199,7 +211,7 @@ class GlobalJobProgress:
         return done == total
 
     def failure(self, seen: ServiceSnapshot) -> str:
-        """See ProgressView."""
+        """Returns why the job will never be complete; empty while it still may."""
         current = _furthest_behind(seen.of_this_run, _node)
         return _failed_job({node: task for node, task in current.items() if node in self._nodes})
 
@@ -217,6 +229,7 @@ def _name(seen: ServiceSnapshot, node: str) -> str:
 
 
 def _may_count(task: Task, seen: ServiceSnapshot) -> bool:
+    """Returns whether the task has no node yet, or is on a node that is not down."""
     return not task.get("NodeID") or task["NodeID"] in seen.active
 
 
@@ -230,14 +243,18 @@ def _overall(seen: ServiceSnapshot, running: int, wanted: int) -> str:
 
 
 def _ended_well(task: Task, seen: ServiceSnapshot) -> bool:
-    """Whether a task succeeded and, as the service's restart condition says, need not run any more."""
+    """Returns whether a task has exited with 0 and, by the service's restart condition, need not run again."""
     policy = seen.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
     return is_complete(task) and bool(reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
 
 
 def _given_up(current: dict[Key, Task], seen: ServiceSnapshot, key: Callable[[Task], Key]) -> str:
-    """Why a service that is no job will never run as a whole: some of its tasks ended and are not restarted, and
-    no other is on its way. Empty during an update, whose status says how it ends."""
+    """Returns the error message for a service, other than a job, whose missing tasks have all ended and are not
+    restarted.
+
+    The message is empty while a task is still on its way, and during an update, whose status says how it ends.
+    ``current`` has the newest task of each slot or node.
+    """
     if (seen.service.get("UpdateStatus") or {}).get("State") in ("updating", "rollback_started"):
         return ""
     last = {key(task): task for task in seen.tasks if reason_to_stay_ended(task)}
@@ -251,8 +268,9 @@ def _given_up(current: dict[Key, Task], seen: ServiceSnapshot, key: Callable[[Ta
 
 
 def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:
-    """The task to show for each key: the one that is wanted to run or, of several, the one in the earlier
-    state."""
+    """Returns the task to show for each slot or node. A task that is wanted to run is preferred, and then the task
+    in the earliest state.
+    """
     chosen: dict[Key, Task] = {}
     for task in tasks:
         known = chosen.get(key(task))
@@ -266,7 +284,9 @@ def _standing(task: Task) -> tuple[int, int]:
 
 
 def _furthest_behind(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task]:
-    """A job's task for each key: of several the one in the earliest state, as that is the newest."""
+    """Returns a job's task for each slot or node. Of several tasks, that in the earliest state is chosen, as it is
+    the newest.
+    """
     chosen: dict[Key, Task] = {}
     for task in tasks:
         known = chosen.get(key(task))
@@ -276,8 +296,9 @@ def _furthest_behind(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[
 
 
 def _failed_job(current: dict[Key, Task]) -> str:
-    """Why a job will never be complete: no task is active any more, and some have failed. Empty if it still
-    may."""
+    """Returns the error message for a job whose tasks have all ended, some of them with a failure; empty for any
+    other job.
+    """
     failed = [t for t in current.values() if has_failed(t)]
     if not failed or not all(map(has_ended, current.values())):
         return ""
@@ -287,7 +308,7 @@ def _failed_job(current: dict[Key, Task]) -> str:
 
 
 def _last_errors(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, str]:
-    """For each key, the error of the newest task that failed."""
+    """Returns the error of the newest failed task for each slot or node."""
     ended = [t for t in tasks if has_failed(t)]
     ended.sort(key=lambda t: (t.get("CreatedAt", ""), t["ID"]))
     return {key(t): t["Status"].get("Err", "") for t in ended}
@@ -303,9 +324,10 @@ def _show_commonest_error(current: dict[Key, Task], errors: dict[Key, str], line
 
 
 def _show_task(key: str, task: Task, last_error: str, lines: Lines, ends: bool = False) -> None:
-    """Shows the task's state, or why it does not run: its own error, else that of the previous attempt.
+    """Shows the task's state, or why the task does not run: its own error, or else ``last_error`` of the previous
+    attempt.
 
-    ``ends``: the task is supposed to end, so its end is shown too.
+    With ``ends``, the task is supposed to end, so its end is shown too.
     """
     error = obstacle_of(task) or ("" if is_running(task) else last_error)
     state = state_of(task)

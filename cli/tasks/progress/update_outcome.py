@@ -1,4 +1,4 @@
-"""How an update that is watched ends: converged, paused, rolled back, or complete with failing tasks."""
+"""Finds out how a rolling update ends: converged, paused, rolled back, or complete with failing tasks."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ if TYPE_CHECKING:
 
 _PAUSED = {"paused": "service update paused", "rollback_paused": "service rollback paused"}
 _DEPENDENCY_PAUSED = ", whose update is paused"
-#: How the manager's message names the task that stopped an update, and counts tasks that fail in spite of which it
-#: went on.
+#: These match the ends of the manager's messages: the id of the task that has stopped an update, and the number of
+#: tasks that fail although the update went on.
 _CULPRIT = re.compile(r" of task (\w+)$")
 _FAILING = re.compile(r"; (\d+ tasks? fails?)$")
 
 
 class UpdateOutcome:
-    """Follows the service's update status. ``asked_back``: a rollback is what the user requested."""
+    """Follows the status of a service's update, and reports how the update has ended. With ``asked_back``, the
+    user has requested a rollback, which is then no error.
+    """
 
     def __init__(self, client: Client, service_id: str, asked_back: bool) -> None:
         self._client = client
@@ -35,7 +37,12 @@ class UpdateOutcome:
         self._has_waited = False
 
     def observe(self, service: Service, converged: bool, lines: Lines) -> bool:
-        """Reads the status. Returns whether a rolling update is over; raises CliError for a paused one."""
+        """Takes note of the service's update status, and shows its messages. Raises CliError if the update is
+        paused.
+
+        Returns True if the update has completed although the tasks were not seen to have ``converged``, so that
+        the caller stops waiting.
+        """
         status = service.get("UpdateStatus") or {}
         state, message = status.get("State", ""), status.get("Message", "")
         if state in _PAUSED:
@@ -60,8 +67,9 @@ class UpdateOutcome:
         return state == "completed" and not converged
 
     def tell(self, converged: bool, lines: Lines) -> None:
-        """Shows how the update ended. Raises CliError, with the reason of a task that failed, unless it ended
-        well."""
+        """Shows how the update has ended. Raises CliError, with the reason of a failed task, if the update was
+        rolled back unasked or leaves tasks failing.
+        """
         undone = self.is_going_back and not self._asked_back
         if converged:
             lines.set("verify", "Service is back at its previous spec" if undone else "Service converged")
@@ -75,7 +83,9 @@ class UpdateOutcome:
             raise CliError(f"service {kind} completed, but {self._failing}{self._reason('')}")
 
     def _reason(self, message: str) -> str:
-        """``: web.2: REASON`` for the task in the message or, if that is empty, for the last that failed."""
+        """Returns ``: web.2: REASON`` for the task that the manager's ``message`` names or, if the message is
+        empty, for the last task that failed. The result is empty if there is no such task.
+        """
         culprit = _CULPRIT.search(message)
         if message and culprit is None:
             return ""  # the message has its own reason

@@ -1,4 +1,12 @@
-"""Decides whether the present deployment of a project has become healthy. Pure."""
+"""Decides whether the present deployment of a project has become healthy. Pure.
+
+- Only a deployment that is starting or has failed can change its state here. A healthy deployment stays healthy.
+- The services that the deployment records as stopped do not count.
+- A deployment has failed if the update of one of its services is paused, or has been rolled back since the
+  deployment began.
+- A deployment is healthy once each of its services exists with the recorded tasks and image, and is up by the rule
+  in ``common/services/readiness.py``. A job must have completed, unless it has a schedule.
+"""
 
 import math
 from datetime import datetime
@@ -20,12 +28,18 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import COMPLETED, UPDATING
 
 
 def is_open(deployment: Deployment) -> bool:
-    """Whether it may still become healthy. One that has failed does once its cause is gone."""
+    """Returns whether the deployment may still become healthy. A failed deployment may, once the cause of its
+    failure is gone.
+    """
     return deployment.state in (DeploymentState.STARTING, DeploymentState.FAILED)
 
 
 def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float) -> DeploymentState:
-    """It is healthy once all its services are up with its specs, and their tasks have run for ``stable_s``."""
+    """Returns the state that the deployment has now: FAILED, HEALTHY, or else its stored state.
+
+    The deployment is healthy once all its services are up with the recorded specs, and their tasks have run for
+    ``stable_s``.
+    """
     if not is_open(deployment):
         return deployment.state
     specs = [spec for spec in deployment.spec.services if spec.name not in deployment.spec.stopped]
@@ -40,13 +54,18 @@ def state_of(view: View, deployment: Deployment, now: datetime, stable_s: float)
 
 
 def has_completed(view: View, job: Service) -> bool:
-    """Whether nobody has to wait for the job."""
+    """Returns whether the job's run has completed, or the job runs only on a schedule, so that nothing has to wait
+    for it.
+    """
     return job.schedule is not None or is_met(
         Dependency(condition="completed"), job, view.tasks.by_service(job.id)
     )
 
 
 def _has_failed(service: Service, since: datetime) -> bool:
+    """Returns whether the service's update or rollback is paused, or an update that began at or after ``since`` is
+    being or was rolled back.
+    """
     status = service.update_status
     if status is None or status.state in (UPDATING, COMPLETED):
         return False
@@ -54,11 +73,15 @@ def _has_failed(service: Service, since: datetime) -> bool:
 
 
 def _has_spec(view: View, service: Service, spec: ServiceSpec) -> bool:
+    """Returns whether the service has the task template and the image build of the recorded ``spec``."""
     present = as_recorded(view, service.spec)
     return (present.task_template, present.pyswarm.image_key) == (spec.task_template, spec.pyswarm.image_key)
 
 
 def _is_up(view: View, service: Service, now: datetime, stable_s: float) -> bool:
+    """Returns whether the service is not stopped, is not being updated, and has its stable tasks or, as a job, has
+    completed.
+    """
     if service.stopped is not None:
         return False
     if service.spec.mode.is_job:

@@ -1,4 +1,16 @@
-"""Which deployments of a project stay, and what they hold on to. Pure."""
+"""Reads the history of a project, and decides which deployments the history keeps. Pure.
+
+The newest deployment of a project is the *present* one. The history keeps the last ``KEPT_DEPLOYMENTS``
+deployments, and the *protected* ones however old they are:
+
+- the present deployment,
+- the last healthy deployment before the present one,
+- the target of a rollback that is not healthy yet, and
+- the target of a rollback of only the code, as a rollback of the data may follow.
+
+A deployment in the history holds on to the backups that were taken when the next deployment began. The images of
+protected deployments stay on the hosts even when disk space is low.
+"""
 
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
@@ -11,36 +23,47 @@ KEPT_DEPLOYMENTS = 5
 
 
 def history_of(view: View, project: str) -> list[Deployment]:
-    """The project's deployments, the oldest first."""
+    """Returns the project's deployments, the oldest first."""
     found = (each for each in view.deployments.named(project) if each.spec.name == project)
     return sorted(found, key=lambda each: each.number)
 
 
 def histories(view: View) -> Iterator[list[Deployment]]:
-    """The history of each project that has one."""
+    """Yields the history of each project that has one."""
     for project in sorted({each.spec.name for each in view.deployments.values()}):
         yield history_of(view, project)
 
 
 def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
-    """The last healthy deployment before the present one."""
+    """Returns the last healthy deployment before the present one, or None if there is none."""
     return next((each for each in reversed(history[:-1]) if each.state is DeploymentState.HEALTHY), None)
 
 
 def is_half_done(deployment: Deployment) -> bool:
-    """Whether its client has not made all changes."""
+    """Returns whether the deployment's client has not made all its changes: the client is still at work, was
+    interrupted, or has met an error.
+    """
     return deployment.state in (DeploymentState.APPLYING, DeploymentState.INCOMPLETE)
 
 
 def awaits_client(deployment: Deployment) -> bool:
-    """Whether its client is not done. That of a rollback still has to remove the services that were added since,
-    and a user who has interrupted it will repeat the command."""
+    """Returns whether the deployment's client still has work to do, so that the leader must not judge the
+    deployment.
+
+    That is so while the client applies changes, and for a rollback until the client reports the end. The client of
+    a rollback still has to remove the services that were added since the target, and a user who has interrupted
+    the rollback will repeat the command.
+    """
     is_rolling_back = deployment.state is DeploymentState.STARTING and bool(deployment.note.rollback_to)
     return deployment.state is DeploymentState.APPLYING or (is_rolling_back and bool(deployment.token))
 
 
 def attempts(history: Sequence[Deployment]) -> list[Deployment]:
-    """The last deployments, as far as they are rollbacks to one number that have not succeeded."""
+    """Returns the unsuccessful rollbacks at the end of the history that have the same target as the present
+    deployment, the oldest first.
+
+    The list is empty if the present deployment is no rollback, or has succeeded.
+    """
 
     def is_attempt(each: Deployment) -> bool:
         has_ended = each.state in (DeploymentState.STARTING, DeploymentState.HEALTHY) and not awaits_client(each)
@@ -50,8 +73,11 @@ def attempts(history: Sequence[Deployment]) -> list[Deployment]:
 
 
 def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
-    """Where a rollback without a number leads. One that has not succeeded is repeated: the last healthy deployment
-    may be the very one that it was to undo."""
+    """Returns the deployment to which a rollback without a number leads, or None if there is none.
+
+    That is the last healthy deployment before the present one. But an unsuccessful rollback to a healthy
+    deployment is repeated, because the last healthy deployment may be the very one that the rollback was to undo.
+    """
     if attempts(history):
         for each in history:
             if each.number == history[-1].note.rollback_to and each.state is DeploymentState.HEALTHY:
@@ -78,7 +104,9 @@ def awaiting_data(history: Sequence[Deployment]) -> int:
 
 
 def protected(history: Sequence[Deployment]) -> list[Deployment]:
-    """The deployments that stay with their images, however old they are and however low space is."""
+    """Returns the deployments that are kept with their images, however old they are and however low disk space
+    is.
+    """
     numbers = {each.number for each in (last_healthy(history), *history[-1:]) if each is not None}
     if history and history[-1].state is not DeploymentState.HEALTHY:
         numbers.add(history[-1].note.rollback_to)
@@ -87,21 +115,27 @@ def protected(history: Sequence[Deployment]) -> list[Deployment]:
 
 
 def expired(history: Sequence[Deployment]) -> list[Deployment]:
-    """The deployments that the history no longer keeps."""
+    """Returns the deployments that are to be deleted: those that are neither among the last ``KEPT_DEPLOYMENTS``
+    nor protected.
+    """
     kept = {each.number for each in protected(history)}
     return [each for each in history[:-KEPT_DEPLOYMENTS] if each.number not in kept]
 
 
 def held_backups(view: View) -> frozenset[str]:
-    """The ids of the backups that were taken on leaving a deployment that is still in its history."""
+    """Returns the ids of the backups that the deployments of all projects hold on to. A deployment's backups were
+    taken when the next deployment began.
+    """
     return frozenset(backup_id for each in view.deployments.values() for backup_id in each.backups)
 
 
 def recorded_specs(view: View) -> Iterator[ServiceSpec]:
-    """The services of all deployments."""
+    """Yields the service specs of all recorded deployments of all projects."""
     return (spec for each in view.deployments.values() for spec in each.spec.services)
 
 
 def protected_specs(view: View) -> Iterator[ServiceSpec]:
-    """The services of the protected deployments."""
+    """Yields the service specs of the protected deployments of all projects, whose images must stay on the
+    hosts.
+    """
     return (spec for history in histories(view) for each in protected(history) for spec in each.spec.services)

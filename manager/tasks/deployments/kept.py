@@ -1,4 +1,10 @@
-"""What a service keeps of its present spec in a rollback of its project. Pure."""
+"""Merges into a recorded service spec what a rollback must keep of the service's present spec. Pure.
+
+- A rollback never lets in more clients, so passwords and allowed networks stay.
+- Secrets that were rotated stay, and so does the data that the service has now, unless the data is rolled back
+  too.
+- The host on which clients expect the service's ports stays.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -22,15 +28,19 @@ from pyswarm.manager.tasks.deployments.snapshot import is_credential
 
 
 def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """With the passwords, the allowed networks and the ports' IP versions of ``present``. Those that only ``spec``
-    has stay too: a rollback never lets in more clients."""
+    """Returns the recorded ``spec`` with the access protection of ``present``: its passwords, its allowed networks
+    and the IP versions of its ports.
+
+    Protection that only ``spec`` has stays too, because a rollback never lets in more clients.
+    """
     kept = {
         label: value
         for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL)
         if (value := labels_of(present).get(label, "")).strip() and labels_of(spec).get(label) != value
     }
     own, others = spec.task_template.container_spec.labels, present.task_template.container_spec.labels
-    # Where the present spec has them, as a change of a container's labels replaces its task.
+    # A label goes on the container only if the present spec has it there, as a change of a container's labels
+    # replaces its task.
     inner = {label: others[label] for label in kept if label in others}
     outer = {label: value for label, value in kept.items() if label in present.labels or label in spec.labels}
     outer |= kept_families(present, spec)
@@ -38,7 +48,10 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """With the secrets that have replaced others at their paths, as a rotation by name does."""
+    """Returns the recorded ``spec`` with the secrets that ``present`` mounts at the paths of its credentials.
+
+    A user who rotates a password may have mounted a secret of another name at the same path.
+    """
     old, new = spec.task_template.container_spec, present.task_template.container_spec
     paths = {use.path for use in file_uses(old) if is_credential(use)}
     names = {use.path: use.name for use in file_uses(new) if is_credential(use) and use.path in paths}
@@ -47,15 +60,22 @@ def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def with_port_host(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """Returns the spec with the port host of ``present``, which a failover may have changed since."""
+    """Returns the recorded ``spec`` with the port host of ``present``, which a failover may have changed since.
+    The port host is the node on which clients expect the ports of a service that has moved in from Docker Compose.
+    """
     if PORT_HOST_LABEL not in present.labels:
         return spec
     return replace(spec, labels={**spec.labels, PORT_HOST_LABEL: present.labels[PORT_HOST_LABEL]})
 
 
 def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> ServiceSpec:
-    """With the data that the service has now, unless that ``goes_back``. Data that both specs mount is put where
-    the earlier image looks for it, and keeps its present settings."""
+    """Returns the recorded ``spec`` with the data mounts that the service is to have after the rollback.
+
+    Data that both specs mount goes to the recorded path, where the earlier image looks for it, and keeps its
+    present volume options. Beyond that, the service keeps the data mounts of ``present``, or with ``goes_back``
+    gets those of ``spec`` back. If the service ends up with the same data as now, it also keeps its present
+    placement.
+    """
     old, new = data_mounts(spec), data_mounts(present)
     mounts: list[Mount] = []
     for mount in spec.task_template.container_spec.mounts:
@@ -74,7 +94,9 @@ def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> Se
 
 
 def data_mounts(spec: ServiceSpec) -> list[Mount]:
-    """Named volumes, and written paths of the host that are not the system's."""
+    """Returns the mounts that hold the service's data: named volumes, and writable bind mounts of paths that are
+    not the system's.
+    """
     return [
         mount
         for mount in spec.task_template.container_spec.mounts
@@ -84,7 +106,9 @@ def data_mounts(spec: ServiceSpec) -> list[Mount]:
 
 
 def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
-    """A line for each path at which a service does not get the data back that it had."""
+    """Yields a line for the user for each container path at which ``wanted`` mounts other data than the
+    ``recorded`` spec did.
+    """
     old, new = ({mount.target: mount.source for mount in data_mounts(spec)} for spec in (recorded, wanted))
     for path in sorted(old.keys() | new.keys()):
         if old.get(path) != new.get(path):
@@ -93,7 +117,9 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
 
 
 def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
-    """With all that says where the data is now, and that it is to be kept."""
+    """Returns ``spec`` with the host constraint, the labels and the volume placement of ``present``, which say
+    where the data is now and that it is to be kept.
+    """
     placement, pin = spec.task_template.placement, present.labels.get(HOST_LABEL)
     if (former := spec.labels.get(HOST_LABEL)) != pin:
         constraints = [text for text in placement.constraints if text not in (former, pin)]
@@ -110,6 +136,9 @@ def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 
 def _taken(labels: Mapping[str, str], present: Mapping[str, str], *, names: list[str]) -> dict[str, str]:
+    """Returns ``labels`` with the labels ``names`` as ``present`` has them. Such a label is dropped if ``present``
+    lacks it.
+    """
     others = {name: value for name, value in labels.items() if name not in names}
     return others | {name: present[name] for name in names if name in present}
 
@@ -123,5 +152,6 @@ def _by_target(mounts: Iterable[Mount]) -> dict[str, Mount]:
 
 
 def _with_container(spec: ServiceSpec, **changes: Any) -> ServiceSpec:
+    """Returns ``spec`` with these fields of its container spec replaced."""
     container = replace(spec.task_template.container_spec, **changes)
     return replace(spec, task_template=replace(spec.task_template, container_spec=container))

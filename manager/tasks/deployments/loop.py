@@ -13,7 +13,11 @@ INTERVAL_S = 3.0
 
 
 class DeploymentLoop(StoreLoop):
-    """Sleeps while the present deployment of each project is healthy."""
+    """Checks the unfinished deployments every ``INTERVAL_S``, and stores whether they have become healthy or have
+    failed.
+
+    The loop sleeps while no project's present deployment needs a verdict.
+    """
 
     name = "deployments"
 
@@ -39,6 +43,9 @@ class DeploymentLoop(StoreLoop):
 
 
 def _judge(tx: Transaction, deployment_id: str) -> bool:
+    """Stores the state that the deployment has now, if the deployment still exists. Returns True, which tells
+    ``update_each`` that the item is done.
+    """
     if (deployment := tx.view.deployments.get(deployment_id)) is not None:
         has_failed = deployment.state is DeploymentState.FAILED
         stable_s = LEADER_STABLE_AFTER_FAILURE_S if has_failed else LEADER_STABLE_S

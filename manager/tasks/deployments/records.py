@@ -1,7 +1,9 @@
 """The transactions that write a project's history. Pure.
 
-A deployment is stored before its client changes anything, so that the backups on leaving the previous one are
-known even if the client is killed. It gets its specs afterwards.
+1. ``begin`` stores a deployment before its client changes anything, so that the backups of the previous deployment
+   are known even if the client is killed.
+2. ``record`` gives the deployment its specs, once the client has made the changes.
+3. ``judge`` stores the verdict of a client that has waited for the services.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,12 +19,16 @@ from pyswarm.manager.tasks.deployments.snapshot import DeploymentSnapshot, crede
 
 
 def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Sequence[str]) -> None:
-    """Adds ``new`` with the next number. A project that is older than its history first gets an entry as it is
-    ``now``, whose files must be stored."""
+    """Adds the deployment ``new`` to the history with the next number, and deletes expired deployments.
+
+    The previous deployment gets its final state and the ids of the ``backups``. A project that has services but no
+    history first gets an entry for its present state, whose files must have been stored. A repeated request
+    changes nothing.
+    """
     project = now.spec.name
     history = history_of(tx.view, project)
     if history and history[-1].token == new.token:
-        return  # the answer was lost
+        return  # The client repeats a request whose answer was lost.
     if not history and now.spec.services:
         note = DeploymentNote(changes=("deployed before the history began",))
         tx.create(_numbered(Deployment(id="", spec=now.spec, state=DeploymentState.STARTING, note=note), 1))
@@ -39,7 +45,11 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
 
 
 def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> None:
-    """Gives the present deployment its specs. If it has changed nothing but tasks, the one before it goes on."""
+    """Stores the project's specs and ``state`` in the present deployment, and deletes expired deployments.
+
+    If the deployment has changed neither specs nor data, or has left no services, it is deleted instead, and the
+    previous deployment becomes the present one again.
+    """
     *earlier, present = history_of(tx.view, now.spec.name)
     # An 'up' must not complete a rollback that has changed nothing.
     others = (
@@ -52,15 +62,18 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
         tx.delete(present)
         for each in earlier[-1:]:
             is_new_try = each.state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING
-            # It was not left after all.
+            # The backups were taken for a next deployment, which does not exist after all.
             going_on = replace(each, backups=())
             tx.update(replace(going_on, state=state, token=present.token) if is_new_try else going_on)
     _delete(tx, expired(history_of(tx.view, now.spec.name)))
 
 
 def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
-    """Takes the verdict of a client that has waited. It may have selected only some services, so all are looked at
-    before the deployment counts as healthy."""
+    """Stores in the present deployment the verdict of a client that has waited for the services.
+
+    The client may have selected only some services, so all services are checked before the deployment counts as
+    healthy.
+    """
     for present in history_of(tx.view, project)[-1:]:
         if is_up:
             tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0), token=""))
@@ -69,13 +82,19 @@ def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
 
 
 def unused_files(view: View, project: str) -> list[str]:
-    """The ids of the project's copies that none of its deployments has."""
+    """Returns the ids of the stored copies of the project's secrets and configs that none of its deployments
+    uses.
+    """
     used = {file_id for each in history_of(view, project) for file_id in each.spec.files}
     return [file.id for file in view.deployment_files.values() if file.project == project and file.id not in used]
 
 
 def _with_rotated(view: View, left: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:
-    """The files of a deployment that is left, with the credentials that its data has by now."""
+    """Returns the file ids of the deployment that is being replaced, with the present version of each of its
+    credentials.
+
+    The data in the deployment's backup needs the passwords that are in use by now.
+    """
     credentials = credentials_of(left.spec.services)
     rotated = {name_of(file): file.id for file in now.files if name_of(file) in credentials}
     files = filter(None, map(view.deployment_files.get, left.spec.files))
@@ -83,6 +102,7 @@ def _with_rotated(view: View, left: Deployment, now: DeploymentSnapshot) -> tupl
 
 
 def _numbered(deployment: Deployment, number: int) -> Deployment:
+    """Returns the deployment with this number, and with the id that follows from the number."""
     return replace(deployment, id=f"{deployment.spec.name}/{number}", number=number)
 
 

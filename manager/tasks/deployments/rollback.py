@@ -1,6 +1,13 @@
 """Plans the return of a project to an earlier deployment. Pure.
 
-The plan is made from the present state alone, so an interrupted rollback continues with what is left.
+- The plan compares the store with the recorded deployment, so an interrupted rollback continues with what is left.
+- Each service gets its recorded spec, except for what ``kept.py`` keeps of the present spec.
+- Secrets and configs get their recorded content. The secrets of domains keep their present content, and so do
+  credentials unless the data goes back too.
+- Services that were added since are removed last, or first if another service needs their ports, domains or
+  volumes.
+- A rollback is refused if it needs a name that is taken outside the project, or if a service would start without
+  data that has gone to a renamed service.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -35,8 +42,11 @@ from pyswarm.manager.tasks.orchestrator.plan_rollback import is_halted
 
 
 def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> RollbackPlan:
-    """Returns the steps back to the deployment ``number``. 0 stands for the last healthy deployment, unless the
-    data is to follow a rollback of the code. Raises NotFound and FailedPrecondition."""
+    """Returns the steps back to the deployment ``number``. Raises NotFound and FailedPrecondition.
+
+    Number 0 stands for the last healthy deployment, or for the target of a rollback that has not succeeded. With
+    ``with_data`` after a rollback of only the code, 0 stands for the target of that rollback.
+    """
     history = history_of(view, project)
     if with_data and not number:
         number = awaiting_data(history)
@@ -76,7 +86,12 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
 
 
 def to_store(view: View, step: ServiceStep) -> ServiceSpec:
-    """The spec of a step with ids. A secret or config that does not exist yet gets a placeholder."""
+    """Returns the spec that is stored for a step of a rollback: the wanted spec with the ids of its secrets and
+    configs.
+
+    A secret or config that does not exist yet gets a placeholder id. An existing service keeps its count of forced
+    updates, and is marked as rebuilt if it returns to another build of the same image.
+    """
 
     def file_id(kind: FileKind, name: str) -> str:
         base, number = split_name(name)
@@ -102,7 +117,9 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
 
 
 def find_target(history: Sequence[Deployment], project: str, number: int) -> Deployment:
-    """Returns the deployment ``number``, or for 0 the last healthy one. Raises NotFound and FailedPrecondition."""
+    """Returns the deployment ``number``, or for 0 the one to which a rollback leads by default. Raises NotFound
+    and FailedPrecondition.
+    """
     if not history:
         raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
     listed = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
@@ -119,6 +136,12 @@ def find_target(history: Sequence[Deployment], project: str, number: int) -> Dep
 def _wanted(
     spec: ServiceSpec, present: ServiceSpec | None, added: Sequence[ServiceSpec], *, with_data: bool
 ) -> ServiceSpec:
+    """Returns the spec that a service gets in the rollback: the recorded ``spec``, with what must stay of
+    ``present``.
+
+    ``present`` is None if the service does not exist. ``added`` are the services that were added since the
+    recorded deployment.
+    """
     # A renamed service has its predecessor's domains and ports.
     for other in added:
         if _entrances(other) & _entrances(spec):
@@ -131,6 +154,9 @@ def _wanted(
 
 
 def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment]) -> None:
+    """Raises FailedPrecondition if a service that is to be ``created`` exists outside the project, or if one of
+    the ``later`` deployments has given its data to a renamed service.
+    """
     for name in created:
         if view.services.by_name(name) is not None:
             raise FailedPrecondition(f"the service {name} exists outside the project: remove it first")
@@ -144,7 +170,11 @@ def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment
 def _file_steps(
     view: View, copies: Mapping[FileName, DeploymentFile], staying: set[FileName]
 ) -> tuple[list[FileStep], set[str]]:
-    """Also returns the names of the secrets that keep another content than they had."""
+    """Returns the steps that give secrets and configs the content of their recorded ``copies``, and the names of
+    the secrets that keep another content because they are in ``staying``.
+
+    Raises FailedPrecondition if a secret or config that would change belongs to another stack or to none.
+    """
     steps, rotated = [], set()
     for (kind, name), copy in copies.items():
         newest = newest_named(view, (kind, name))
@@ -162,6 +192,11 @@ def _file_steps(
 def _service_step(
     view: View, spec: ServiceSpec, service: Service | None, returning: Mapping[FileName, DeploymentFile]
 ) -> ServiceStep | None:
+    """Returns the step that creates or updates a service so that it has ``spec``, or None if nothing has to
+    change.
+
+    ``returning`` are the recorded copies of the secrets and configs whose content goes back.
+    """
     if service is None:
         return ServiceStep(wanted=spec)
     present = as_recorded(view, service.spec)
@@ -181,7 +216,9 @@ def _service_step(
 
 
 def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
-    """Those that no rollback of the data has undone."""
+    """Yields a note for each change that the ``later`` deployments have made to the data, unless a rollback of the
+    data has undone it.
+    """
     left: list[Deployment] = []
     for each in later:
         left = [one for one in left if not each.note.with_data or one.number <= each.note.rollback_to] + [each]
@@ -189,8 +226,12 @@ def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
 
 
 def _order(step: ServiceStep) -> tuple[bool, bool]:
-    """An update would wait for an unfinished job. A port is free, and a dependency makes no cycle, only once the
-    other service has given it up."""
+    """Returns the sort key of a step: jobs come first, and then the services that give up a port, a domain, a
+    volume or a dependency.
+
+    An update would wait for an unfinished job. A port is free, and a dependency makes no cycle, only once the
+    other service has given it up.
+    """
     before = step.present or step.wanted
     gives_up = _claims(before) - _claims(step.wanted) or {*before.pyswarm.depends_on} - {
         *step.wanted.pyswarm.depends_on
@@ -199,14 +240,16 @@ def _order(step: ServiceStep) -> tuple[bool, bool]:
 
 
 def _entrances(spec: ServiceSpec) -> set[str]:
-    """The service's domains and published ports."""
+    """Returns the service's domains and published ports."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     published = (f"{port.published_port}/{port.protocol}" for port in ports if port.published_port)
     return {*published, *map(str, read_spec(spec).domains)}
 
 
 def _claims(spec: ServiceSpec | None) -> set[str]:
-    """What two services should not have at once. A domain takes the ports of the proxy."""
+    """Returns what the service holds that no second service should have at once: its published ports, its domains,
+    and the data that it writes. A service with a domain also takes the ports of the proxy.
+    """
     if spec is None:
         return set()
     written = (mount.source for mount in kept.data_mounts(spec) if not mount.read_only)

@@ -1,4 +1,6 @@
-"""What is recorded of a project. Pure."""
+"""Reads from the store what the history records of a project: its services, networks, secrets and configs.
+Pure.
+"""
 
 import re
 from collections.abc import Container, Iterable, Iterator, Sequence
@@ -20,19 +22,22 @@ from pyswarm.manager.resources.fileversions.present import newest_of
 
 #: The kind and name of a secret or config.
 FileName = tuple[FileKind, str]
-#: How the names end that ``compose up`` gives to mounted files, and to the parts of mounted directories.
+#: Matches the end of the secret names that ``compose up`` gives to mounted files, and to the parts of mounted
+#: directories.
 _MOUNTED = re.compile(r"-[0-9a-f]{8}(?P<part>\.\d+\.\d+)?\Z")
 
 
 class DeploymentSnapshot(NamedTuple):
-    """A project as it is now, with the files that ``spec`` names."""
+    """A project as it is now: its specs, and copies of the secrets and configs that ``spec`` lists by id."""
 
     spec: DeploymentSpec
     files: list[DeploymentFile]
 
 
 def services_of(view: View, project: str) -> dict[str, Service]:
-    """The services that ``compose up`` has made for the project, by name."""
+    """Returns the services that ``compose up`` has made for the project, by name. The jobs of ``compose run`` are
+    left out.
+    """
     return {
         service.spec.name: service
         for service in view.services.values()
@@ -42,8 +47,11 @@ def services_of(view: View, project: str) -> dict[str, Service]:
 
 
 def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> DeploymentSnapshot:
-    """Of all services, or ``only`` of those with these names. External networks, secrets and configs are not the
-    project's to keep."""
+    """Returns the project's present state for the history, with all its services or ``only`` those with these
+    names.
+
+    External networks, secrets and configs are left out, as they do not belong to the project.
+    """
     services = [each for name, each in sorted(services_of(view, project).items()) if only is None or name in only]
     targets = {each.target for service in services for each in service.spec.task_template.networks}
     networks = (network for network in map(view.networks.get, targets) if network is not None)
@@ -62,7 +70,9 @@ def take_snapshot(view: View, project: str, only: Container[str] | None = None) 
 
 
 def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """A stored spec with names instead of ids, and without what only tells of earlier updates."""
+    """Returns a stored spec in the form that the history records: with names instead of ids, and without the count
+    of forced updates and the mark of a rebuilt image.
+    """
     template, container = spec.task_template, spec.task_template.container_spec
     networks = tuple(
         each if (network := view.networks.get(each.target)) is None else replace(each, target=network.spec.name)
@@ -78,42 +88,54 @@ def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
 
 
 def name_of(file: DeploymentFile) -> FileName:
-    """Of which secret or config it is a copy."""
+    """Returns the kind and the name of the secret or config of which ``file`` is a copy."""
     return "config" if file.secret is None else "secret", file.content.name
 
 
 def is_credential(use: FileUse) -> bool:
-    """Whether a secret is one in the user's eyes. The others carry mounted files, which are part of the code."""
+    """Returns whether a service uses a secret that the user has declared as such, for example a password.
+
+    Other secrets only carry files that ``compose up`` has mounted, which are part of the code.
+    """
     mounted = _MOUNTED.search(use.name)
     is_in_folder = use.path.startswith(f"{SECRETS_FOLDER}/")
     return use.kind == "secret" and (mounted is None or (is_in_folder and not mounted["part"]))
 
 
 def credentials_of(specs: Iterable[ServiceSpec]) -> set[FileName]:
-    """The secrets of these services that are credentials."""
+    """Returns the kinds and names of the secrets that these services use as credentials, and not as mounted
+    files.
+    """
     uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
     return {(use.kind, use.name) for use in uses if is_credential(use)}
 
 
 def domain_secrets(specs: Iterable[ServiceSpec]) -> set[FileName]:
-    """The secrets with the certificates and passwords of these services' domains."""
+    """Returns the kinds and names of the secrets that hold the certificates and passwords of these services'
+    domains.
+    """
     names = (labels_of(spec).get(label, "").strip() for spec in specs for label in DOMAIN_SECRET_LABELS)
     return {("secret", name) for name in names if name}
 
 
 def files_of(specs: Sequence[ServiceSpec]) -> set[FileName]:
-    """All secrets and configs that these services need."""
+    """Returns the kinds and names of all secrets and configs that these services need, including those of their
+    domains.
+    """
     uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
     return domain_secrets(specs) | {(use.kind, use.name) for use in uses}
 
 
 def newest_named(view: View, name: FileName) -> Secret | Config | None:
-    """The newest version of the secret or config with this name."""
+    """Returns the newest version of the secret or config with this kind and name, or None if there is none."""
     found = (view.secrets if name[0] == "secret" else view.configs).by_name(name[1])
     return None if found is None else newest_of(view, name[0], found.id)
 
 
 def _used_files(view: View, services: list[Service]) -> Iterator[Secret | Config]:
+    """Yields the versions of the secrets and configs that the services use, including the secrets of their
+    domains. A reference that names a fixed version is left out.
+    """
     specs = [service.spec for service in services]
     uses = (use for spec in specs for use in file_uses(spec.task_template.container_spec))
     yield from filter(None, (file_content(view, use.kind, use.id) for use in uses if not split_name(use.name)[1]))
@@ -121,7 +143,11 @@ def _used_files(view: View, services: list[Service]) -> Iterator[Secret | Config
 
 
 def _copy(project: str, file: Secret | Config) -> DeploymentFile:
-    """The content of a version never changes, so deployments share its copy."""
+    """Returns the history's copy of one version of a secret or config.
+
+    The copy's id depends only on the project and the version. The content of a version never changes, so
+    deployments share the copy.
+    """
     copy, name = DeploymentFile(id="/".join((project, *key_of(file))), project=project), file.spec.name
     if isinstance(file, Secret):
         return replace(copy, secret=replace(file.spec, name=split_name(name)[0]))

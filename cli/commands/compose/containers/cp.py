@@ -47,7 +47,12 @@ def cp(client: Client, source: str, target: str, one_offs: bool, index: int | No
 
 
 def _tasks(client: Client, key: str, index: int | None, *, one_offs: bool, is_source: bool) -> list[RunningTask]:
-    """A container that has exited can be read, but not written to: the next start makes a new one."""
+    """Returns the tasks of the service ``key`` to copy from (``is_source``) or into. With ``one_offs``, the
+    service's running jobs of ``compose run`` are added.
+
+    If no task runs, a container that has exited can be a source. It cannot be a target, as the next start makes a
+    new container.
+    """
     try:
         tasks = new_tasks(client, key, index, every=not is_source)[1]
     except NotRunning:

@@ -55,7 +55,9 @@ def events(client: Client, services: tuple[str, ...], as_json: bool, since: str 
 
 
 def container_actions(action: str, attributes: Mapping[str, str]) -> Iterator[str]:
-    """What a task's event means for its container. A node may report several steps as one."""
+    """Yields the container events, in Docker's words, that a task's event stands for, such as ``start`` and
+    ``die``. There may be several, as a node may report several steps as one.
+    """
     old, new = attributes.get("state.old", ""), attributes.get("state.new", "")
     if action != "update":
         yield "create" if action == "create" else "destroy"

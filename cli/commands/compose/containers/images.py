@@ -56,7 +56,11 @@ def images(client: Client, services: tuple[str, ...], form: str, quiet: bool) ->
 
 
 def _details(client: Client, tasks: list[Task]) -> tuple[dict[RunningTask, dict[str, Any]], list[str]]:
-    """Each container is asked for its image, as the name may mean a newer one by now."""
+    """Returns the details of the image that each task's container runs, and an error line for each container that
+    did not answer.
+
+    Each container is asked for its image's id, as the image's name may mean a newer image by now.
+    """
     listed = client.get("/pyswarm/images")
     warn(listed)
     by_id = {image["Id"]: image for image in listed["Images"]}

@@ -74,6 +74,9 @@ def pull(
 
 
 def _skipped(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str:
+    """Returns why an image is not pulled, in Docker Compose's words; empty if it is pulled. ``rule`` is the pull
+    policy.
+    """
     if is_built or rule == "build":
         return "Image can be built"
     if "@" in image:

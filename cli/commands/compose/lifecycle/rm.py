@@ -61,6 +61,9 @@ def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volum
 
 
 def _is_over(snapshot: ProjectSnapshot, name: str) -> bool:
+    """Returns whether the service was stopped, or all its tasks have exited and are not restarted. A scheduled job
+    must have been stopped.
+    """
     service = snapshot.services[name]
     if is_scheduled(service):
         return is_stopped(service)  # its last run has exited, but the next one is to come
@@ -77,7 +80,9 @@ def _is_confirmed(client: Client, question: str) -> bool:
 
 
 def _anonymous(found: SelectedServices, service: Service) -> Iterator[str]:
-    """How the names of the volumes begin that the files or the image declare without one."""
+    """Yields the prefixes of the names of a service's anonymous volumes, which the files or the image declare
+    without a name.
+    """
     # Imported here, so that `--help` does not need the translation.
     from pyswarm.cli.composefile.cluster.mounts.directories import MAX_VOLUME_NAME_CHARS
     from pyswarm.cli.composefile.cluster.mounts.paths import derived_name

@@ -103,6 +103,9 @@ def restart(client: Client, services: tuple[str, ...], no_deps: bool, timeout: i
 
 
 def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
+    """Returns whether ``start`` has to start the service: it is stopped, has a task that is not restarted, or is a
+    completed job. A scheduled job must have been stopped.
+    """
     service = snapshot.services[name]
     if is_scheduled(service):
         return is_stopped(service)
@@ -111,6 +114,7 @@ def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
 
 
 def _start(client: Client, snapshot: ProjectSnapshot, name: str) -> None:
+    """Starts a service again. A completed job without a schedule gets a new run."""
     service = snapshot.services[name]
     if is_complete_job(service, snapshot) and not is_scheduled(service):
         _force_update(client, service)
@@ -119,7 +123,9 @@ def _start(client: Client, snapshot: ProjectSnapshot, name: str) -> None:
 
 
 def _force_update(client: Client, service: Service) -> None:
-    """Replaces the tasks. Unlike ``service update --force``, this keeps the build and the previous spec."""
+    """Replaces the service's tasks by a forced update. Unlike ``service update --force``, this keeps the image's
+    build and the previous spec.
+    """
 
     def send() -> None:
         found = client.one("services", service["ID"])
@@ -132,7 +138,9 @@ def _force_update(client: Client, service: Service) -> None:
 
 
 def _with_dependents(found: SelectedServices) -> set[str]:
-    """Adds the deployed services that ask to be restarted with these. Only the files say so."""
+    """Returns the names of the selected services, and of the deployed services that depend on them, directly or
+    not, with ``restart: true``. Only the files have that setting.
+    """
     names = set(found.names)
     followed = {
         service_name(found.project, key): {
@@ -148,7 +156,11 @@ def _with_dependents(found: SelectedServices) -> set[str]:
 
 
 def _wait_until_started(client: Client, found: SelectedServices, names: list[str], old: Collection[str]) -> None:
-    """As with Compose, a container has started even if it is not healthy, or exits at once."""
+    """Waits until the containers of the services ``names`` have started, not counting the tasks with the ids
+    ``old``. For a job, one task is enough.
+
+    As with Docker Compose, a container has started even if it is not healthy, or exits at once.
+    """
 
     def has_started(service: Service, snapshot: ProjectSnapshot) -> bool:
         if is_scheduled(service):
@@ -165,11 +177,17 @@ def _wait_until_started(client: Client, found: SelectedServices, names: list[str
 
 
 def _started(service: Service, snapshot: ProjectSnapshot, old: Collection[str]) -> list[Task]:
+    """Returns the service's up-to-date tasks whose containers run or have exited, except the tasks with the ids
+    ``old``.
+    """
     tasks = (task for task in snapshot.current_tasks(service) if task["ID"] not in old)
     return [task for task in tasks if has_process(task) or exit_code_of(task) is not None]
 
 
 def _is_ready(service: Service, snapshot: ProjectSnapshot) -> bool:
+    """Returns whether the services that depend on this service can go on: all its wanted tasks run, or it is a job
+    that has completed or has a schedule.
+    """
     if is_job(mode_of(service["Spec"])):
         return is_scheduled(service) or is_complete_job(service, snapshot)
     tasks = snapshot.current_tasks(service)

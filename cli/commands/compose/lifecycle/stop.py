@@ -13,7 +13,8 @@ from pyswarm.cli.shared.output import note
 from pyswarm.cli.specs.schedule import is_scheduled
 from pyswarm.cli.tasks.states import is_live, is_stopped
 
-#: Linux's signals from 1 on. Those of the client's system may have other numbers.
+#: The names of Linux's signals, in the order of their numbers from 1 on. The signals of the client's system may
+#: have other numbers.
 _SIGNALS = (
     "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE", "ALRM",
     "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM", "PROF",

@@ -43,8 +43,11 @@ def wait(client: Client, services: tuple[str, ...], down_project: bool) -> None:
 
 
 class _Exits:
-    """The first exit in each slot. One that came ``before`` counts if no task has followed it: ``up -d`` may have
-    returned long ago."""
+    """Collects and prints the first exit code of each slot of the services that ``compose wait`` waits for.
+
+    A task that had exited ``before`` the wait counts if no task has followed it, as ``up -d`` may have returned
+    long ago.
+    """
 
     def __init__(self, before: ProjectSnapshot) -> None:
         latest = {task["ID"] for service in before.services.values() for task in before.latest(service)}
@@ -53,6 +56,9 @@ class _Exits:
         self.codes: dict[tuple[str, str], int] = {}
 
     def are_complete(self, service: Service, snapshot: ProjectSnapshot) -> bool:
+        """Records and prints the service's new exits, and returns whether the wait for the service is over: each
+        wanted slot has exited, a job's task has failed, or the service was stopped and its tasks have ended.
+        """
         current = {task["ID"] for task in snapshot.current_tasks(service)}
         self._seen_running |= {task["ID"] for task in snapshot.current_tasks(service) if has_process(task)}
         tasks = snapshot.tasks_of(service)
