@@ -152,7 +152,9 @@ class Overlay:
             if self._parts.wireguard is None:
                 raise OverlayError(f"network {network.name} is encrypted, and this host has no WireGuard tunnel")
             await self._parts.wireguard.attach(network.network_id)
-        was_attached = any(each.network_id == network.network_id for each in self._parts.forwarding.attached)
+        was_attached = any(
+            attached.network_id == network.network_id for attached in self._parts.forwarding.attached
+        )
         await self._parts.forwarding.attach(network)
         if was_attached:
             # This happens after a restart of the engine. Containers use the network, so it must not be detached.
@@ -212,7 +214,9 @@ class Overlay:
         """
 
         def withdrawn(state: OverlayState | None) -> bool:
-            return state is None or all(each.node_id != self._parts.node_id for each in state.endpoints.values())
+            return state is None or all(
+                endpoint.node_id != self._parts.node_id for endpoint in state.endpoints.values()
+            )
 
         await self._parts.desired.until(withdrawn)
 

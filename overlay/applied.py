@@ -24,7 +24,7 @@ class AppliedState:
 
     def __init__(self, on_applied: Callable[[Fence, bool], None]) -> None:
         self._on_applied = on_applied
-        self._received = self._names = self._ports = self._told = _NOTHING
+        self._received = self._names = self._ports = self._reported = _NOTHING
 
     def received(self, synced: Synced | None) -> bool:
         """Records a write of the leader that was received and is not applied yet. Returns whether the leader has
@@ -49,5 +49,5 @@ class AppliedState:
         """
         slower = min(self._names, self._ports, key=lambda synced: synced.fence)
         if slower is not _NOTHING:
-            before, self._told = self._told, slower
+            before, self._reported = self._reported, slower
             self._on_applied(slower.fence, slower.asked > before.fence)

@@ -26,7 +26,7 @@ def host_routes() -> tuple[HostRoute, ...]:
         with rtnetlink.RouteSocket() as sock:
             routes = list(unicast_routes(sock))
         names = {index: _name_of(index) for index in {route.device for route in routes}}
-        return tuple(to_somebody(routes, names))
+        return tuple(specific_routes(routes, names))
     except OSError as exc:
         raise OverlayError(f"cannot read this host's routes: {exc.strerror or exc}") from exc
 
@@ -38,18 +38,21 @@ def _name_of(index: int) -> str:
     return ""
 
 
-def to_somebody(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Iterator[HostRoute]:
+def specific_routes(routes: Iterable[PlainRoute], names: Mapping[int, str]) -> Iterator[HostRoute]:
     """Yields the routes that lead to a specific subnet outside the cluster, the widest first.
 
     Routes of cluster networks and of the routing mesh are left out. So are catch-all routes: default routes, and
     routes to a gateway for a whole private range. ``names`` has the name of each device by its index. Pure.
     """
-    found = {
-        (route.dst, names[route.device])
-        for route in routes
-        if route.dst.prefixlen >= _WIDEST_PREFIX
-        and not (route.has_gateway and any(private.subnet_of(route.dst) for private in PRIVATE_NETWORKS))
-    }
-    for dst, device in sorted(found, key=lambda each: (each[0].prefixlen, each)):
+    found = {(route.dst, names[route.device]) for route in routes if not _is_catch_all(route)}
+    for dst, device in sorted(found, key=lambda pair: (pair[0].prefixlen, pair)):
         if not is_overlay_bridge(device) and device not in DEVICES:
             yield HostRoute(str(dst), device)
+
+
+def _is_catch_all(route: PlainRoute) -> bool:
+    """Returns whether a route is a default route, a part of one, or a route to a gateway for a whole private
+    range."""
+    if route.dst.prefixlen < _WIDEST_PREFIX:
+        return True
+    return route.has_gateway and any(private.subnet_of(route.dst) for private in PRIVATE_NETWORKS)

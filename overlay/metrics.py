@@ -100,8 +100,8 @@ class OverlayMetrics:
     def in_place(self, networks: int, entries: Sequence[Entries]) -> None:
         """Sets the gauges of attached networks, and of their FDB and neighbour entries."""
         self.networks.set(networks)
-        self.fdb_entries.set(sum(len(each.fdb) for each in entries))
-        self.neighbours.set(sum(len(each.neighbours) for each in entries))
+        self.fdb_entries.set(sum(len(network.fdb) for network in entries))
+        self.neighbours.set(sum(len(network.neighbours) for network in entries))
 
     def mesh(self, publications: Sequence[Publication], took_s: float) -> None:
         """Records a finished reconciliation of published ports: how many ports and ready tasks there are, and how

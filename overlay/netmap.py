@@ -19,9 +19,9 @@ def find_network(state: OverlayState, ref: str) -> NetworkEntry:
     InvalidArgument."""
     if (network := state.networks.get(ref)) is not None:
         return network
-    named = [network for network in state.networks.values() if network.name == ref]
-    by_prefix = state.networks.values() if len(ref) >= _MIN_PREFIX else ()
-    found = named or [network for network in by_prefix if network.network_id.startswith(ref)]
+    found = [network for network in state.networks.values() if network.name == ref]
+    if not found and len(ref) >= _MIN_PREFIX:
+        found = [network for network in state.networks.values() if network.network_id.startswith(ref)]
     if not found:
         raise NotFound(f"network {ref} not found")
     if len(found) > 1:
@@ -44,12 +44,10 @@ def network_map(state: OverlayState | None, ref: str, device: str, port: int, he
         return state.nodes[node_id].hostname if node_id in state.nodes else node_id
 
     entries = [MapEntry(addr=network.gateway, name="gateway")]
-    entries += [
-        MapEntry(attachment.vip, "", service.name)
-        for service in state.services.values()
-        for attachment in service.networks
-        if attachment.network_id == network.network_id and attachment.vip
-    ]
+    for service in state.services.values():
+        for attachment in service.networks:
+            if attachment.network_id == network.network_id and attachment.vip:
+                entries.append(MapEntry(attachment.vip, "", service.name))
     entries += [
         MapEntry(endpoint.addr, normal_mac(endpoint.mac) or "", endpoint_name(endpoint), host_of(endpoint.node_id))
         for endpoint in state.endpoints.values()

@@ -88,7 +88,7 @@ class NftMonitor(KernelNotifications):
 
     def _subscribe(self, sock: socket.socket) -> None:
         sock.bind((0, 0))
-        nsid.hear_all(sock)
+        nsid.listen_to_all_namespaces(sock)
         sock.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
 
     def _readable(self) -> None:
@@ -97,20 +97,20 @@ class NftMonitor(KernelNotifications):
                 self._touched.clear()
                 self._call(~_Changes.NOTHING)
             else:
-                self._call(self._heard(*received))
+                self._call(self._changes_in(*received))
 
     def _call(self, touched: _Changes) -> None:
         for what, call in self._calls.items():
             if what in touched:
                 call()
 
-    def _heard(self, data: bytes, where: int) -> _Changes:
+    def _changes_in(self, data: bytes, where: int) -> _Changes:
         """Parses a datagram of nftables notifications, and returns what the transactions that end in it have
         changed. Transactions of this process are ignored. ``where`` is the ID of the network namespace that the
         datagram is from.
         """
         if where != nsid.HERE:
-            return self._heard_of_container(data, where)
+            return self._changes_in_container(data, where)
         changed = _Changes.NOTHING
         for kind, _, _, start, end in rtnetlink.messages(data):
             is_last = kind & 0xFF == _NEWGEN
@@ -126,7 +126,7 @@ class NftMonitor(KernelNotifications):
                 self._touched[where] = so_far | found
         return changed
 
-    def _heard_of_container(self, data: bytes, where: int) -> _Changes:
+    def _changes_in_container(self, data: bytes, where: int) -> _Changes:
         """Parses a datagram from a container's namespace. Returns TABLE if it ends a transaction in which another
         process changed the table of virtual IPs, and otherwise NOTHING.
 
@@ -153,9 +153,14 @@ def _is_own(end: rtnetlink.Attrs) -> bool:
 
 def _touches(kind: int, attrs: rtnetlink.Attrs) -> _Changes:
     """Returns which kinds of the host's rules one nftables message changes."""
-    found = _Changes.MESH if _touches_mesh(kind, attrs) else _Changes.NOTHING
-    found |= _Changes.FIREWALL if _touches_firewall(kind, attrs) else _Changes.NOTHING
-    return found | (_Changes.ENGINE if _touches_engine(kind, attrs) else _Changes.NOTHING)
+    found = _Changes.NOTHING
+    if _touches_mesh(kind, attrs):
+        found |= _Changes.MESH
+    if _touches_firewall(kind, attrs):
+        found |= _Changes.FIREWALL
+    if _touches_engine(kind, attrs):
+        found |= _Changes.ENGINE
+    return found
 
 
 def _touches_firewall(kind: int, attrs: rtnetlink.Attrs) -> bool:

@@ -22,13 +22,14 @@ def lacks_entries(state: OverlayState, entries_made: OverlayState | None, networ
     outdated. ``entries_made`` is the state from which the present entries were made.
     """
     have = {} if entries_made is None else entries_made.endpoints
-    return any(
-        (known := have.get(key)) is not endpoint  # states share the entries that did not change
-        and endpoint.ready
-        and endpoint.network_id in network_ids
-        and (known is None or _location(known) != _location(endpoint))
-        for key, endpoint in state.endpoints.items()
-    )
+    for key, endpoint in state.endpoints.items():
+        known = have.get(key)
+        # States share the entries that did not change.
+        if known is endpoint or not endpoint.ready or endpoint.network_id not in network_ids:
+            continue
+        if known is None or _location(known) != _location(endpoint):
+            return True
+    return False
 
 
 def with_still_named(state: OverlayState, named: OverlayState | None) -> OverlayState:
@@ -63,8 +64,8 @@ def split_away(state: OverlayState) -> tuple[OverlayState, Endpoints]:
     away = {key: endpoint for key, endpoint in state.endpoints.items() if endpoint.away is True}
     if not away:
         return state, away
-    heard = {key: endpoint for key, endpoint in state.endpoints.items() if key not in away}
-    return msgspec.structs.replace(state, endpoints=heard), away
+    reporting = {key: endpoint for key, endpoint in state.endpoints.items() if key not in away}
+    return msgspec.structs.replace(state, endpoints=reporting), away
 
 
 def with_away(state: OverlayState | None, away: Endpoints) -> OverlayState | None:

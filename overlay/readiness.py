@@ -35,17 +35,20 @@ def lists_task(state: OverlayState | None, task_id: str) -> bool:
     """
     if state is None:
         return False
-    return any(
-        endpoint.http_port or (service := state.services.get(endpoint.service_id)) is None or not service.domains
-        for endpoint in state.endpoints.values()
-        if endpoint.endpoint_id == task_id
-    )
+    for endpoint in state.endpoints.values():
+        if endpoint.endpoint_id != task_id:
+            continue
+        service = state.services.get(endpoint.service_id)
+        if endpoint.http_port or service is None or not service.domains:
+            return True
+    return False
 
 
 def lists_restricted_ports(state: OverlayState | None, task_id: str) -> bool:
     """Returns whether the state lists a port of the task, in mode ``host``, that only some clients may reach."""
-    nodes = state.nodes.values() if state is not None else ()
-    return any(port.task_id == task_id for node in nodes for port in node.restricted or ())
+    if state is None:
+        return False
+    return any(port.task_id == task_id for node in state.nodes.values() for port in node.restricted or ())
 
 
 def publishes(state: OverlayState | None) -> bool:

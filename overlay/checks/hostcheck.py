@@ -60,7 +60,9 @@ class HostCheck:
         except OverlayError as exc:
             return tuple(ProbeResult(node_id, error=str(exc)) for node_id in others)
         paths = host_paths(state, self._node_id, underlay, self._transports())
-        echoes = await asyncio.gather(*(asyncio.to_thread(_echoes, each) for each in paths))
+        echoes = await asyncio.gather(
+            *(asyncio.to_thread(_ping_hosts, transport_paths) for transport_paths in paths)
+        )
         return tuple(probe_result(node_id, zip(paths, echoes, strict=True)) for node_id in others)
 
     async def conflicts(self, state: OverlayState, unreachable: Collection[str]) -> HostNetwork:
@@ -94,7 +96,9 @@ class HostCheck:
         transports = self._transports()
         paths = host_paths(state, self._node_id, underlay, transports)
         working = {(result.node_id, probe.name) for result in reached for probe in result.transports if probe.ok}
-        sizes = await asyncio.gather(*(asyncio.to_thread(_sizes, each, working) for each in paths))
+        sizes = await asyncio.gather(
+            *(asyncio.to_thread(_measure_mtus, transport_paths, working) for transport_paths in paths)
+        )
         measured = list(zip(paths, sizes, strict=True))
         findings = [*mtu_findings(measured, state), *oversized(self._attached(), underlay, transports)]
         return tuple(with_sizes(result, measured) for result in reached), findings
@@ -116,7 +120,7 @@ def _diverting_device(own_addr: str, peer_addrs: Iterable[str]) -> str:
     return ""
 
 
-def _echoes(paths: TransportPaths) -> dict[str, Echo]:
+def _ping_hosts(paths: TransportPaths) -> dict[str, Echo]:
     """Pings the hosts on one transport, and returns the answers by node ID. Routed paths are not pinged.
     Blocking.
     """
@@ -128,7 +132,7 @@ def _echoes(paths: TransportPaths) -> dict[str, Echo]:
         return dict.fromkeys(paths.addrs, Echo(error=str(exc)))
 
 
-def _sizes(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:
+def _measure_mtus(paths: TransportPaths, working: set[tuple[str, str]]) -> dict[str, int]:
     """Returns the path MTU to each address of one transport whose node ID and transport name are in ``working``.
     Blocking.
     """

@@ -48,21 +48,21 @@ def host_paths(
     found = [TransportPaths(addrs, {peer: clear.describe(peer) for peer in addrs}, names.DEVICE, mtu)]
     if (encrypted := transports.encrypted) is not None:
         # An encrypted swarm has no clear device, and its hosts may have no clear path.
-        is_only = probe_device(state, node_id) == names.ENCRYPTED_DEVICE
+        is_swarm_encrypted = probe_device(state, node_id) == names.ENCRYPTED_DEVICE
         networks = by_transport.get(NetworkTransport.ENCRYPTED, [])
-        keyed = {node.node_id for node in state.nodes.values() if node.wireguard_key}
+        with_keys = {node.node_id for node in state.nodes.values() if node.wireguard_key}
         peers = {
             peer: names.mesh_addr(state.nodes[peer].mesh_index, names.ENCRYPTED_DEVICE)
             for peer in addrs
-            if is_only or (networks and {node_id, peer} <= keyed)
+            if is_swarm_encrypted or (networks and {node_id, peer} <= with_keys)
         }
-        mtu, extra_bytes = (
-            _needed_mtu(networks, encrypted.mtu(underlay)),
-            clear.mtu(underlay) - encrypted.mtu(underlay),
-        )
+        mtu = _needed_mtu(networks, encrypted.mtu(underlay))
+        extra_bytes = clear.mtu(underlay) - encrypted.mtu(underlay)
         described = {peer: encrypted.describe(peer) for peer in peers}
-        tunnel = [TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes)] if peers else []
-        found = tunnel if is_only else [*found, *tunnel]
+        if is_swarm_encrypted:
+            found = []
+        if peers:
+            found.append(TransportPaths(peers, described, names.ENCRYPTED_DEVICE, mtu, extra_bytes))
     if routed:
         transport = transports.of(_local(routed[0]))
         peers = clear.peers(state.nodes.values(), node_id, underlay.addr)
@@ -99,8 +99,10 @@ def probe_result(node_id: str, echoes: Iterable[tuple[TransportPaths, Mapping[st
         probes.append(TransportProbe(paths.names[node_id], ok=echo is None or not echo.error))
     if errors and rtts_s:
         error = ", ".join(f"{error} over {name}" for name, error in errors.items())
+    elif rtts_s:
+        error = ""
     else:
-        error = "" if rtts_s else next(iter(errors.values()), "no number in the mesh yet")
+        error = next(iter(errors.values()), "no number in the mesh yet")
     return ProbeResult(node_id, not error, round(max(rtts_s, default=0.0) * 1000, 3), error, tuple(probes))
 
 
@@ -136,11 +138,12 @@ def with_sizes(result: ProbeResult, measured: Iterable[tuple[TransportPaths, Map
     has, for each transport, the largest packet that came back from each address.
     """
     node_id = result.node_id
-    sizes = {
-        paths.names[node_id]: TransportProbe(paths.names[node_id], True, paths.mtu, passing[addr])
-        for paths, passing in measured
-        if (addr := paths.addrs.get(node_id, "")) in passing
-    }
+    sizes = {}
+    for paths, passing in measured:
+        addr = paths.addrs.get(node_id, "")
+        if addr in passing:
+            name = paths.names[node_id]
+            sizes[name] = TransportProbe(name, True, paths.mtu, passing[addr])
     probes = tuple(sizes.get(probe.name, probe) if probe.ok else probe for probe in result.transports)
     return msgspec.structs.replace(result, transports=probes)
 

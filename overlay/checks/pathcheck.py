@@ -77,13 +77,13 @@ class PathCheck:
         except OverlayError as exc:
             log.warning("cannot probe containers on other hosts", reason=str(exc))
             return
-        for each in set(silent) - self._lost:
+        for container in set(silent) - self._lost:
             log.warning(
                 "a container of another host does not answer on a network",
-                network=each.network,
-                container=each.name,
-                addr=each.addr,
-                host=self._hostname(each.node_id),
+                network=container.network,
+                container=container.name,
+                addr=container.addr,
+                host=self._hostname(container.node_id),
             )
         self._lost = set(silent)
         self._metrics.containers_asked.set(asked)
@@ -96,11 +96,11 @@ class PathCheck:
         state = self._state()
         if state is None or not hosts:
             return 0, ()
-        networks, chance = tuple(networks), random.Random()  # noqa: S311 - which are asked is no secret
+        networks, rng = tuple(networks), random.Random()  # noqa: S311 - which are asked is no secret
 
         def choose() -> list[ContainerPath]:
             found = paths(state, networks, self._node_id, self._underlay_addr, hosts, self._transports())
-            return sample((path for path in found if own or path.endpoint.service_id), limit, chance)
+            return sample((path for path in found if own or path.endpoint.service_id), limit, rng)
 
         chosen = await asyncio.to_thread(choose)
         answered = await asyncio.to_thread(self._put, [path.request for path in chosen], TIMEOUT_S)

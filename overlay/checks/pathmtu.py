@@ -37,7 +37,7 @@ def path_mtus(addrs: Collection[str], device: str, full_bytes: int, send: Send =
 
 def _between(passes_bytes: int, lost_bytes: int) -> range:
     """Returns evenly spaced packet sizes between a size that passes and a size that is lost."""
-    step_bytes = -((passes_bytes - lost_bytes) // _STEPS)
+    step_bytes = -((passes_bytes - lost_bytes) // _STEPS)  # the gap divided by _STEPS, rounded up
     return range(passes_bytes + step_bytes, lost_bytes, step_bytes)
 
 

@@ -45,7 +45,8 @@ def paths(
     found: list[ContainerPath] = []
     for network in networks:
         endpoints = by_network.get(network.network_id, [])
-        askers = sorted(mac for e in endpoints if e.node_id == node_id and e.ready and (mac := normal_mac(e.mac)))
+        local = [endpoint for endpoint in endpoints if endpoint.node_id == node_id and endpoint.ready]
+        askers = sorted(mac for endpoint in local if (mac := normal_mac(endpoint.mac)))
         if network.network_id not in state.networks or not askers:
             continue
         transport = transports.of(network)
@@ -60,7 +61,7 @@ def paths(
     return found
 
 
-def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) -> list[ContainerPath]:
+def sample(found: Iterable[ContainerPath], limit: int, rng: random.Random) -> list[ContainerPath]:
     """Returns a random sample of at most ``limit`` paths, spread evenly: first one path for each pair of network
     and host, then a second, and so on. The choice is random so that all hosts together probe most containers.
     """
@@ -69,9 +70,9 @@ def sample(found: Iterable[ContainerPath], limit: int, chance: random.Random) ->
         groups.setdefault((path.network.network_id, path.endpoint.node_id), []).append(path)
     ranked: list[tuple[int, float, ContainerPath]] = []
     for group in groups.values():
-        chance.shuffle(group)
-        ranked += [(rank, chance.random(), path) for rank, path in enumerate(group)]
-    ranked.sort(key=lambda each: each[:2])
+        rng.shuffle(group)
+        ranked += [(rank, rng.random(), path) for rank, path in enumerate(group)]
+    ranked.sort(key=lambda entry: entry[:2])
     return [path for _, _, path in ranked[:limit]]
 
 

@@ -77,7 +77,7 @@ class SelfCheck:
         self._paths = paths
         self._idle = idle
         self._pids = pids
-        self._inspect = check_networks
+        self._check_networks = check_networks
         self._check_other_parts = check_other_parts
         self._unreachable: set[str] = set()
         self._last_probes: tuple[ProbeResult, ...] = ()
@@ -100,7 +100,7 @@ class SelfCheck:
         probed = [result for result in reached if result.transports]
         unreachable = {result.node_id for result in probed if not result.ok}
         self._last_probes, self._conflicts = reached, await self._hosts.conflicts(state, unreachable)
-        self._tell(state, unreachable, len(probed))
+        self._report_probes(state, unreachable, len(probed))
         return reached
 
     def last_paths(self) -> ProbedPaths:
@@ -111,7 +111,7 @@ class SelfCheck:
     def _host_network(self) -> HostNetwork:
         return msgspec.structs.replace(self._conflicts, conntrack=conntrack_usage())
 
-    def _tell(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
+    def _report_probes(self, state: OverlayState, unreachable: set[str], asked: int) -> None:
         """Logs the hosts that have stopped or resumed answering, and updates the metrics of the probes."""
 
         def name(node_id: str) -> str:
@@ -138,32 +138,32 @@ class SelfCheck:
         networks = tuple(networks)
         probing = asyncio.ensure_future(self.probe())
         try:
-            first = await self._inspect()
-            second = await self._inspect()
-            elsewhere = [await check() for check in self._check_other_parts]
-            failed = [*second.failed, *(f for _, found in elsewhere for f in found)]
+            first = await self._check_networks()
+            second = await self._check_networks()
+            other_parts = [await check() for check in self._check_other_parts]
+            failed = [*second.failed, *(f for _, found in other_parts for f in found)]
             reached = await probing
         finally:
             probing.cancel()
-        (asked, silent, unable), unresolved, (reached, narrow) = await asyncio.gather(
+        (asked, silent, probe_failures), unresolved, (reached, mtu_problems) = await asyncio.gather(
             self._ask_containers(reached, networks),
-            self._names(networks),
+            self._check_dns(networks),
             self._hosts.measure(self._state() or OverlayState(), reached),
         )
-        failed += [*unresolved, *unable]
+        failed += [*unresolved, *probe_failures]
         failed += [msgspec.structs.replace(f, repaired=False) for f in second.repaired]
         if not failed:
             self._repairs.all_in_order()
         wanted = self._network_names(networks)
         causes = host_findings(self._host_network(), self._state() or OverlayState(), self._node_id)
-        found = (*causes, *failed, *narrow, *self._repairs.recent(failed))
+        found = (*causes, *failed, *mtu_problems, *self._repairs.recent(failed))
         findings = [f for f in found if wanted is None or f.network in wanted]
         return NodeReport(
             node_id=self._node_id,
             reached=reached,
             findings=tuple(findings[:MAX_FINDINGS]),
             more=max(0, len(findings) - MAX_FINDINGS),
-            compared=max(first.compared, second.compared) + sum(held for held, _ in elsewhere) + 1,
+            compared=max(first.compared, second.compared) + sum(count for count, _ in other_parts) + 1,
             asked=asked,
             unanswered=silent,
             idle=self._idle(),
@@ -190,7 +190,7 @@ class SelfCheck:
         known = state.networks if (state := self._state()) is not None else {}
         return {"", *(known[network_id].name for network_id in wanted if network_id in known)}
 
-    async def _names(self, networks: tuple[str, ...]) -> list[Finding]:
+    async def _check_dns(self, networks: tuple[str, ...]) -> list[Finding]:
         """Checks that the DNS resolver answers, and that this host's tasks on ``networks`` (all if empty) can
         reach it. Returns a finding for each failure.
         """
@@ -221,4 +221,4 @@ def _running_containers(state: OverlayState, pids: Mapping[str, int]) -> list[Ru
 
 def _reachable(reached: Iterable[ProbeResult]) -> frozenset[str]:
     """Returns the IDs of the nodes whose probes succeeded."""
-    return frozenset(way.node_id for way in reached if way.ok)
+    return frozenset(result.node_id for result in reached if result.ok)

@@ -46,9 +46,10 @@ def removal(family: str, listing: Listing) -> list[str]:
     found = _not_of_owner(listing)
     # iptables can read this jump, and without it the owner's rules would not apply.
     gone = [(rule, text) for rule, text in found if text != f"-j {plan.USER_CHAIN}"]
-    chains = [each["chain"] for each in listing if "chain" in each and each["chain"]["name"] in plan.ENGINE_CHAINS]
+    listed_chains = [entry["chain"] for entry in listing if "chain" in entry]
+    chains = [chain for chain in listed_chains if chain["name"] in plan.ENGINE_CHAINS]
     if any((r["table"], r["chain"], text) == ("nat", "PREROUTING", _ORIGINAL_TO_HOST) for r, text in found):
-        gone, chains = _beside_originals(gone), []
+        gone, chains = _copies_among(gone), []
     commands = [f"delete rule {family} {r['table']} {r['chain']} handle {r['handle']}" for r, _ in gone]
     return commands + [f"delete chain {family} {chain['table']} {chain['name']}" for chain in chains]
 
@@ -76,11 +77,11 @@ def _not_of_owner(listing: Listing) -> list[tuple[Any, str]]:
     ]
 
 
-def _beside_originals(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
+def _copies_among(rules: list[tuple[Any, str]]) -> list[tuple[Any, str]]:
     """Returns the copies among ``rules``, where copies and the engine's original rules are mixed. A rule is a copy
     if iptables cannot have made it, or if an equal rule is newer.
     """
-    by_age = sorted(rules, key=lambda each: each[0]["handle"])
+    by_age = sorted(rules, key=lambda rule_and_text: rule_and_text[0]["handle"])
     newest = {(rule["table"], rule["chain"], text): rule["handle"] for rule, text in by_age}
     return [
         (rule, text)
@@ -111,8 +112,9 @@ def as_iptables(statements: Sequence[Any]) -> str:
             case _:
                 matches.append((False, "?"))
     if any(text.startswith("-p ") for _, text in matches):
-        matches = [each for each in matches if each[1] != "-p"]  # some versions print what a port implies
-    matches.sort(key=lambda each: _ORDER.index(each[1].split()[0]))
+        # Some versions of nft print the protocol that a port implies as a match of its own.
+        matches = [(negated, text) for negated, text in matches if text != "-p"]
+    matches.sort(key=lambda negated_and_text: _ORDER.index(negated_and_text[1].split()[0]))
     return " ".join([*(f"! {text}" if negated else text for negated, text in matches), *target])
 
 

@@ -113,28 +113,43 @@ def engines(rules: Rules) -> Rules:
     A repeated jump to one of the engine's chains counts once. The engine renews its jump to DOCKER-USER with each
     network, and `overlay.mesh.iptables` may have added another meanwhile, which it removes again.
     """
-    own = [
-        rule
-        for chains in rules.values()
-        for name, kept in chains.items()
-        if name in ENGINE_CHAINS
-        for rule in kept
-    ]
-    bridges = {device for rule in own for device in _DEVICE.findall(rule)} | {"lo"}
+    bridges = {"lo"}
+    for chains in rules.values():
+        for name in chains.keys() & ENGINE_CHAINS:
+            for rule in chains[name]:
+                bridges.update(_DEVICE.findall(rule))
+    found: dict[str, dict[str, tuple[str, ...]]] = {}
+    for table, chains in rules.items():
+        found[table] = {
+            name: _engine_rules_in(name, chain_rules, bridges)
+            for name, chain_rules in chains.items()
+            if name != USER_CHAIN
+        }
+        if USER_CHAIN in chains:
+            found[table][USER_CHAIN] = (RETURN,) if RETURN in chains[USER_CHAIN] else ()
+    return found
 
-    def is_shared(rule: str) -> bool:
-        found = next((found for pattern in _SHARED if (found := pattern.fullmatch(rule))), None)
-        return found is not None and (found[1] in bridges or found[1][0].isdigit())
 
-    def of_engine(name: str, kept: Sequence[str]) -> tuple[str, ...]:
-        own = [r for r in kept if name in ENGINE_CHAINS or _TO_ENGINE.fullmatch(r) or is_shared(r)]
-        return tuple(r for at, r in enumerate(own) if not (_TO_ENGINE.fullmatch(r) and r in own[:at]))
+def _engine_rules_in(chain: str, rules: Sequence[str], bridges: Collection[str]) -> tuple[str, ...]:
+    """Returns the rules of one chain that the engine has made. A repeated jump to one of the engine's chains is
+    left out."""
+    found: list[str] = []
+    for rule in rules:
+        if _TO_ENGINE.fullmatch(rule):
+            if rule not in found:
+                found.append(rule)
+        elif chain in ENGINE_CHAINS or _is_shared_rule(rule, bridges):
+            found.append(rule)
+    return tuple(found)
 
-    return {
-        table: {name: of_engine(name, kept) for name, kept in chains.items() if name != USER_CHAIN}
-        | ({USER_CHAIN: (RETURN,) if RETURN in chains[USER_CHAIN] else ()} if USER_CHAIN in chains else {})
-        for table, chains in rules.items()
-    }
+
+def _is_shared_rule(rule: str, bridges: Collection[str]) -> bool:
+    """Returns whether a rule looks like those that the engine adds to built-in chains, and names one of the
+    engine's ``bridges`` or an address."""
+    for pattern in _SHARED:
+        if match := pattern.fullmatch(rule):
+            return match[1] in bridges or match[1][0].isdigit()
+    return False
 
 
 def lost(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
@@ -145,33 +160,32 @@ def lost(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:
     """
     gone: dict[str, dict[str, tuple[str, ...]]] = {}
     for table, chains in engines(known).items():
-        there = seen.get(table, {})
+        present = seen.get(table, {})
         for name, rules in chains.items():
-            if name == USER_CHAIN and name in there:
+            if name == USER_CHAIN and name in present:
                 continue  # its rules belong to the host's owner
-            left = Counter(there.get(name, ()))
+            left = Counter(present.get(name, ()))
             missing = []
             for rule in rules:
                 if left[rule]:
                     left[rule] -= 1
-                elif host is None or is_right(rule, host):
+                elif host is None or targets_exist(rule, host):
                     missing.append(rule)
-            if missing or (_is_dockers(name) and name not in there):
+            if missing or (_is_made_by_engine(name) and name not in present):
                 gone.setdefault(table, {})[name] = tuple(missing)
     return gone
 
 
 def lost_chains(missing: Rules, seen: Rules) -> list[str]:
     """Returns the names of the engine's chains that are listed in ``missing`` and do not exist in ``seen``."""
-    return [
-        name
-        for table, chains in missing.items()
-        for name in chains
-        if _is_dockers(name) and name not in seen.get(table, {})
-    ]
+    names = []
+    for table, chains in missing.items():
+        present = seen.get(table, {})
+        names += [name for name in chains if _is_made_by_engine(name) and name not in present]
+    return names
 
 
-def _is_dockers(chain: str) -> bool:
+def _is_made_by_engine(chain: str) -> bool:
     """Returns whether the engine creates this chain. That includes DOCKER-USER, whose rules are the admin's."""
     return chain == USER_CHAIN or chain in ENGINE_CHAINS
 
@@ -183,14 +197,16 @@ def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None
     rules (at least two) in one chain or for one device. A single missing rule is the decision of the host's owner,
     and a container's rules end with the container.
     """
-    if not missing or lost_chains(missing, seen):
-        return bool(missing)
+    if not missing:
+        return False
+    if lost_chains(missing, seen):
+        return True
     for table, chains in engines(known).items():
         gone: dict[str, list[bool]] = {}
         for name, rules in chains.items():
             lacking = missing.get(table, {}).get(name, ())
             for rule in rules:
-                if _OF_CONTAINER.search(rule) or (host is not None and not is_right(rule, host)):
+                if _OF_CONTAINER.search(rule) or (host is not None and not targets_exist(rule, host)):
                     continue
                 devices = _DEVICE.findall(rule)
                 if rule in lacking and not devices and _TO_ENGINE.fullmatch(rule):
@@ -202,19 +218,19 @@ def is_damage(missing: Rules, known: Rules, seen: Rules, host: EngineHost | None
     return False
 
 
-def is_right(rule: str, host: EngineHost) -> bool:
+def targets_exist(rule: str, host: EngineHost) -> bool:
     """Returns whether all devices, subnets, container addresses and ports that a rule of the engine refers to
     still exist.
     """
     if any(device != "lo" and device not in host.devices for device in _DEVICE.findall(rule)):
         return False
-    leads, port = LEADS_TO.search(rule), PORT.search(rule)
-    if leads and port:
-        wanted = (port[1], port[2], leads[2])
+    destination, port = LEADS_TO.search(rule), PORT.search(rule)
+    if destination and port:
+        wanted = (port[1], port[2], destination[2])
         return any(
-            leads[1] in each.addrs
-            and wanted in {(p.protocol, str(p.published), str(p.number)) for p in each.ports}
-            for each in host.containers
+            destination[1] in container.addrs
+            and wanted in {(p.protocol, str(p.published), str(p.number)) for p in container.ports}
+            for container in host.containers
         )
     subnets = {subnet for held in host.devices.values() for subnet in held}
     for side, addr in _ADDRESS.findall(rule):
@@ -224,29 +240,32 @@ def is_right(rule: str, host: EngineHost) -> bool:
         elif not addr.endswith("/32"):
             if addr not in subnets:
                 return False
-        elif not _holds(host.containers, addr.removesuffix("/32"), port if side == "d" else None):
+        elif not _has_container_at(host.containers, addr.removesuffix("/32"), port if side == "d" else None):
             return False
     return True
 
 
 def _publishes(containers: Iterable[EngineContainer], port: re.Match[str]) -> bool:
     """Returns whether any container publishes the host port that ``port`` has matched, as protocol and number."""
-    return any((p.protocol, str(p.published)) == port.groups() for each in containers for p in each.ports)
-
-
-def _holds(containers: Iterable[EngineContainer], addr: str, port: re.Match[str] | None) -> bool:
-    """Returns whether a container has this address and, unless ``port`` is None, that container port too."""
     return any(
-        addr in each.addrs
-        and (port is None or any((p.protocol, str(p.number)) == port.groups() for p in each.ports))
-        for each in containers
+        (p.protocol, str(p.published)) == port.groups() for container in containers for p in container.ports
     )
+
+
+def _has_container_at(containers: Iterable[EngineContainer], addr: str, port: re.Match[str] | None) -> bool:
+    """Returns whether a container has this address and, unless ``port`` is None, that container port too."""
+    for container in containers:
+        if addr not in container.addrs:
+            continue
+        if port is None or any((p.protocol, str(p.number)) == port.groups() for p in container.ports):
+            return True
+    return False
 
 
 def udp_ports(rules: Rules) -> frozenset[int]:
     """Returns the host's UDP ports that the engine forwards to containers."""
-    came = [PORT.search(rule) for rule in rules.get("nat", {}).get(ENGINE_CHAIN, ()) if LEADS_TO.search(rule)]
-    return frozenset(int(port[2]) for port in came if port and port[1] == "udp")
+    matches = [PORT.search(rule) for rule in rules.get("nat", {}).get(ENGINE_CHAIN, ()) if LEADS_TO.search(rule)]
+    return frozenset(int(port[2]) for port in matches if port and port[1] == "udp")
 
 
 def restoration(missing: Rules, known: Rules, seen: Rules) -> str:
@@ -258,13 +277,13 @@ def restoration(missing: Rules, known: Rules, seen: Rules) -> str:
     """
     lines = []
     for table, chains in missing.items():
-        there = seen.get(table, {})
+        present = seen.get(table, {})
         lines += [f"*{table}", *(f"-N {name}" for name in lost_chains({table: chains}, seen))]
         for name, rules in chains.items():
-            order, now = known[table][name], list(there.get(name, ()))
+            order, current = known[table][name], list(present.get(name, ()))
             for rule in rules:
-                position = _position(rule, order, now)
-                now.insert(position, rule)
+                position = _position(rule, order, current)
+                current.insert(position, rule)
                 lines.append(f"-I {name} {position + 1} {rule}")
         lines.append("COMMIT")
     return "\n".join((*lines, ""))
@@ -281,15 +300,15 @@ def _position(rule: str, order: Sequence[str], now: Sequence[str]) -> int:
     return next((now.index(after) for after in order[at + 1 :] if after in now), 0)
 
 
-def united(one: Rules, other: Rules) -> Rules:
+def united(first: Rules, second: Rules) -> Rules:
     """Returns the union of two sets of rules, without duplicates."""
-    return {
-        table: {
-            name: tuple(dict.fromkeys((*one.get(table, {}).get(name, ()), *other.get(table, {}).get(name, ()))))
-            for name in {**one.get(table, {}), **other.get(table, {})}
-        }
-        for table in {**one, **other}
-    }
+    union: dict[str, dict[str, tuple[str, ...]]] = {}
+    for rules in (first, second):
+        for table, chains in rules.items():
+            united_chains = union.setdefault(table, {})
+            for name, chain_rules in chains.items():
+                united_chains[name] = tuple(dict.fromkeys((*united_chains.get(name, ()), *chain_rules)))
+    return union
 
 
 def removal(put_back: Rules, seen: Rules, host: EngineHost) -> str:
@@ -298,11 +317,10 @@ def removal(put_back: Rules, seen: Rules, host: EngineHost) -> str:
     """
     lines = []
     for table, chains in put_back.items():
-        surplus = [
-            f"-D {name} {rule}"
-            for name, rules in chains.items()
-            for rule in rules
-            if rule in seen.get(table, {}).get(name, ()) and not is_right(rule, host)
-        ]
-        lines += [f"*{table}", *surplus, "COMMIT"] if surplus else []
+        surplus = []
+        for name, rules in chains.items():
+            present = seen.get(table, {}).get(name, ())
+            surplus += [f"-D {name} {rule}" for rule in rules if rule in present and not targets_exist(rule, host)]
+        if surplus:
+            lines += [f"*{table}", *surplus, "COMMIT"]
     return "\n".join((*lines, "")) if lines else ""

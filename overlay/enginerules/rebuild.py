@@ -20,20 +20,24 @@ from pyswarm.overlay.enginerules.plan import (
 from pyswarm.overlay.types.network import is_overlay_bridge
 
 
-def rudiments(version: str, seen: Rules, *, bridged: bool) -> Rules:
+def missing_essentials(version: str, seen: Rules, *, bridged: bool) -> Rules:
     """Returns the essential chains and rules that ``seen`` lacks: those without which an engine of this version
     cannot create a network or publish a port.
 
     If only rules are missing and no chain, they count only once the engine has a bridge (``bridged``).
     """
-    number = int(major) if (major := version.partition(".")[0]).isdigit() else 0
+    major_version = int(major) if (major := version.partition(".")[0]).isdigit() else 0
     isolation = {"DOCKER-ISOLATION-STAGE-1": (RETURN,), "DOCKER-ISOLATION-STAGE-2": (RETURN,)}
     chains: dict[str, tuple[str, ...]] = {"DOCKER": (), USER_CHAIN: (RETURN,)}
-    if number < 28:
+    if major_version < 28:
         chains |= {**isolation, "FORWARD": ("-j DOCKER-USER", "-j DOCKER-ISOLATION-STAGE-1")}
     else:
-        inner = ("DOCKER-CT", "DOCKER-ISOLATION-STAGE-1" if number < 29 else "DOCKER-INTERNAL", "DOCKER-BRIDGE")
-        chains |= dict.fromkeys((*inner, *(["DOCKER-ISOLATION-STAGE-2"] if number < 29 else [])), ())
+        inner = (
+            "DOCKER-CT",
+            "DOCKER-ISOLATION-STAGE-1" if major_version < 29 else "DOCKER-INTERNAL",
+            "DOCKER-BRIDGE",
+        )
+        chains |= dict.fromkeys((*inner, *(["DOCKER-ISOLATION-STAGE-2"] if major_version < 29 else [])), ())
         chains |= {USER_CHAIN: (), "DOCKER-FORWARD": tuple(f"-j {name}" for name in inner)}
         chains |= {"FORWARD": ("-j DOCKER-USER", "-j DOCKER-FORWARD")}
     # Without its proxy ("userland-proxy": false) the engine redirects the host's connections to 127.0.0.0/8 as
@@ -42,9 +46,8 @@ def rudiments(version: str, seen: Rules, *, bridged: bool) -> Rules:
     output = TO_HOST if unproxied else f"! -d 127.0.0.0/8 {TO_HOST}"
     nat = {"DOCKER": (), "PREROUTING": (TO_HOST,), "OUTPUT": (output,)}
     gone = lost({"filter": chains, "nat": nat}, seen)
-    return (
-        gone if bridged or any(name not in seen.get(table, {}) for table in gone for name in gone[table]) else {}
-    )
+    lacks_chain = any(name not in seen.get(table, {}) for table in gone for name in gone[table])
+    return gone if bridged or lacks_chain else {}
 
 
 def port_rules(seen: Rules, host: EngineHost) -> Rules:
@@ -54,22 +57,25 @@ def port_rules(seen: Rules, host: EngineHost) -> Rules:
     engine write them alike.
     """
     nat = seen.get("nat", {}).get(ENGINE_CHAIN, ())
-    led = {
-        (*came.groups(), *leads.groups())
-        for rule in nat
-        if (leads := LEADS_TO.search(rule)) and (came := PORT.search(rule))
-    }
+    forwarded = set()  # protocol, published port, container's address, container's port
+    for rule in nat:
+        if (destination := LEADS_TO.search(rule)) and (published := PORT.search(rule)):
+            forwarded.add((*published.groups(), *destination.groups()))
     dnat, accept = [], []
     for container in host.containers:
-        ways = sorted(_bridges_of(container, host.devices))
+        bridge_addrs = sorted(_bridges_of(container, host.devices))
         for port in sorted(container.ports, key=lambda port: (port.protocol, port.published, port.addr)):
-            served = any((port.protocol, str(port.published), addr, str(port.number)) in led for _, addr in ways)
-            if not port.published or not ways or served:
+            served = any(
+                (port.protocol, str(port.published), addr, str(port.number)) in forwarded
+                for _, addr in bridge_addrs
+            )
+            if not port.published or not bridge_addrs or served:
                 continue
-            bridge, addr = ways[0]
+            bridge, addr = bridge_addrs[0]
             to, kind = f"-d {port.addr}/32 " if port.addr else "", f"-p {port.protocol} -m {port.protocol}"
             # With its proxy, the engine leaves packets from the bridge itself to that.
-            to += f"! -i {bridge} " if f"-i {bridge} -j RETURN" in nat else ""
+            if f"-i {bridge} -j RETURN" in nat:
+                to += f"! -i {bridge} "
             dnat.append(f"{to}{kind} --dport {port.published} -j DNAT --to-destination {addr}:{port.number}")
             accept.append(f"-d {addr}/32 ! -i {bridge} -o {bridge} {kind} --dport {port.number} -j ACCEPT")
     return {"nat": {ENGINE_CHAIN: dnat}, "filter": {ENGINE_CHAIN: accept}} if dnat else {}
@@ -81,8 +87,8 @@ def with_ports(seen: Rules, ports: Rules) -> Rules:
     """
     order: dict[str, dict[str, list[str]]] = {}
     for table, chains in ports.items():
-        there, new = list(seen.get(table, {}).get(ENGINE_CHAIN, ())), list(chains[ENGINE_CHAIN])
-        order[table] = {ENGINE_CHAIN: there + new if table == "nat" else new + there}
+        present, new = list(seen.get(table, {}).get(ENGINE_CHAIN, ())), list(chains[ENGINE_CHAIN])
+        order[table] = {ENGINE_CHAIN: present + new if table == "nat" else new + present}
     return order
 
 

@@ -11,7 +11,7 @@ relies on it.
 import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pyswarm.overlay.enginerules import copies, plan
 from pyswarm.overlay.errors import OverlayError
@@ -51,8 +51,12 @@ def is_misread(listing: copies.Listing) -> bool:
     """Returns whether any rule in the listing matches against a set, such as a list of ports. iptables 1.8.9
     misreads such a rule, and shows it without that match.
     """
-    statements = (each for entry in listing if "rule" in entry for each in entry["rule"]["expr"])
-    values = (each["match"]["right"] for each in statements if isinstance(each, dict) and "match" in each)
+    statements = (statement for entry in listing if "rule" in entry for statement in entry["rule"]["expr"])
+    values = (
+        statement["match"]["right"]
+        for statement in statements
+        if isinstance(statement, dict) and "match" in statement
+    )
     return any("set" in value if isinstance(value, dict) else str(value).startswith("@") for value in values)
 
 
@@ -73,23 +77,57 @@ def relocation(table: ListedTable, target: str) -> str:
     others = [(kind, name, body) for kind, name, body in objects if kind != "chain"]
     chains = {name: body for kind, name, body in objects if kind == "chain" and name not in plan.ENGINE_CHAINS}
     moved = _admins_rules(table, chains)
-    marks = {name: mark for start, mark in _MARKS.items() for name in _reached(start, moved)}
-    filled = {name: [_marking(rule, marks.get(name)) for rule in rules.values()] for name, rules in moved.items()}
     commands = [f"add table {new}"]
     commands += [f"table {new} {{\n{kind} {name} {{\n{body}}}\n}}" for kind, name, body in others]
     commands += [f"add chain {new} {name}{_declaration(name, body)}" for name, body in chains.items()]
+    commands += _accept_marked_commands(old, moved)
+    for name, rules in _rules_of_new_table(moved).items():
+        commands += [f"add rule {new} {name} {rule}" for rule in rules]
+    commands += _removal_commands(old, moved)
+    commands += [f"delete {kind} {old} {name}" for kind, name, _ in others]
+    return "\n".join(commands)
+
+
+def _accept_marked_commands(old_table: str, moved: Mapping[str, Mapping[int, str]]) -> list[str]:
+    """Returns the nft commands that make the old table accept the forwarded packets which the moved rules accept
+    and mark."""
+    commands = []
     for start, mark in _MARKS.items():
-        if any(_ACCEPT.search(rule) for name in _reached(start, moved) for rule in moved[name].values()):
+        if any(_ACCEPT.search(rule) for name in _reachable_chains(start, moved) for rule in moved[name].values()):
             verb = "add" if start == _FORWARD else "insert"
-            commands.append(f"{verb} rule {old} {start} {_is_marked(mark)} counter accept")
-    if _FORWARD in filled:
+            commands.append(f"{verb} rule {old_table} {start} {_mark_match(mark)} counter accept")
+    return commands
+
+
+def _rules_of_new_table(moved: Mapping[str, Mapping[int, str]]) -> dict[str, list[str]]:
+    """Returns the rules of each chain in the new table: the moved rules, changed to mark the forwarded packets
+    that they accept.
+
+    Before its moved rules, FORWARD gets the jump to DOCKER-USER and the rules that accept containers' packets.
+    """
+    marks = {name: mark for start, mark in _MARKS.items() for name in _reachable_chains(start, moved)}
+    chains = {
+        name: [_with_marking(rule, marks.get(name)) for rule in rules.values()] for name, rules in moved.items()
+    }
+    if _FORWARD in chains:
         first = [f"jump {plan.USER_CHAIN}"] if plan.USER_CHAIN in chains else []
-        filled[_FORWARD] = [*first, *(_OF_CONTAINERS if filled[_FORWARD] else ()), *filled[_FORWARD]]
-    commands += [f"add rule {new} {name} {rule}" for name, rules in filled.items() for rule in rules]
-    commands += [f"delete rule {old} {name} handle {handle}" for name, rules in moved.items() for handle in rules]
-    commands += [f"add chain {old} {name} {{ policy accept; }}" for name in chains.keys() & _BUILT_IN - {_FORWARD}]
-    commands += [f"delete chain {old} {name}" for name in chains.keys() - _BUILT_IN - {plan.USER_CHAIN}]
-    return "\n".join(commands + [f"delete {kind} {old} {name}" for kind, name, _ in others])
+        if chains[_FORWARD]:
+            first += _OF_CONTAINERS
+        chains[_FORWARD] = [*first, *chains[_FORWARD]]
+    return chains
+
+
+def _removal_commands(old_table: str, moved: Mapping[str, Mapping[int, str]]) -> list[str]:
+    """Returns the nft commands that delete the moved rules and the admin's own chains from the old table, and set
+    the policy of its built-in chains, except FORWARD, to accept."""
+    commands = []
+    for name, rules in moved.items():
+        commands += [f"delete rule {old_table} {name} handle {handle}" for handle in rules]
+    for name in moved.keys() & (_BUILT_IN - {_FORWARD}):
+        commands.append(f"add chain {old_table} {name} {{ policy accept; }}")
+    for name in moved.keys() - _BUILT_IN - {plan.USER_CHAIN}:
+        commands.append(f"delete chain {old_table} {name}")
+    return commands
 
 
 def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, dict[int, str]]:
@@ -101,11 +139,8 @@ def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, di
     # Rules that iptables has made in these chains stay, as they may be the engine's. The engine has no rules in
     # INPUT and OUTPUT of the table filter.
     shared = {_FORWARD, plan.USER_CHAIN} if table.name == "filter" else _BUILT_IN
-    of_iptables = {
-        rule["handle"]
-        for rule in (entry["rule"] for entry in table.listing if "rule" in entry)
-        if rule["chain"] in shared and any(isinstance(each, str) or "xt" in each for each in rule["expr"])
-    }
+    rules = [entry["rule"] for entry in table.listing if "rule" in entry]
+    of_iptables = {rule["handle"] for rule in rules if rule["chain"] in shared and _uses_iptables_extension(rule)}
     moved: dict[str, dict[int, str]] = {name: {} for name in chains}
     for name, body in chains.items():
         for rule, number in _RULE.findall(body):
@@ -114,17 +149,22 @@ def _admins_rules(table: ListedTable, chains: Mapping[str, str]) -> dict[str, di
                 continue
             if "#" in _QUOTED.sub("", rule):
                 raise OverlayError(f"nft cannot move this rule of the chain {name}, so delete it first: {rule}")
-            if not any(rule.startswith(_is_marked(mark)) for mark in _MARKS.values()):
+            if not any(rule.startswith(_mark_match(mark)) for mark in _MARKS.values()):
                 moved[name][handle] = rule
     return moved
 
 
-def _reached(start: str, chains: Mapping[str, Mapping[int, str]]) -> Iterator[str]:
+def _uses_iptables_extension(rule: Mapping[str, Any]) -> bool:
+    """Returns whether a rule in nftables' JSON has a match or target of iptables, and so was made by iptables."""
+    return any(isinstance(statement, str) or "xt" in statement for statement in rule["expr"])
+
+
+def _reachable_chains(start: str, chains: Mapping[str, Mapping[int, str]]) -> Iterator[str]:
     """Yields the name ``start`` and the names of all ``chains`` that can be reached from that chain by jumps."""
     if start in chains:
         yield start
         for name in {name for rule in chains[start].values() for name in _JUMP.findall(_QUOTED.sub("", rule))}:
-            yield from _reached(name, chains)
+            yield from _reachable_chains(name, chains)
 
 
 def _declaration(name: str, body: str) -> str:
@@ -136,13 +176,13 @@ def _declaration(name: str, body: str) -> str:
     return f" {{ {_BEFORE_FORWARD if name == _FORWARD else hook[1]} }}"
 
 
-def _marking(rule: str, mark: int | None) -> str:
+def _with_marking(rule: str, mark: int | None) -> str:
     """Returns the rule changed so that it sets ``mark`` on the packets that it accepts. Without a mark, the rule
     is unchanged.
     """
     return rule if mark is None else _ACCEPT.sub(rf"meta mark set meta mark | {mark:#x} \g<0>", rule)
 
 
-def _is_marked(mark: int) -> str:
+def _mark_match(mark: int) -> str:
     """Returns the nft expression that matches packets with this mark."""
     return f"meta mark & {mark:#010x} == {mark:#010x}"

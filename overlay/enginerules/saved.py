@@ -24,7 +24,7 @@ def readable_rules() -> Rules:
     """Returns the host's iptables rules. If copies from a saved nftables ruleset keep iptables from reading the
     engine's rules, removes those copies first. Raises OverlayError.
     """
-    if (rules := _with_originals()) is not None:
+    if (rules := _rules_if_readable()) is not None:
         return rules
     remove_copies()
     return plan.parse(saved_rules())
@@ -36,7 +36,7 @@ def remove_copies() -> None:
     Raises OverlayError.
     """
     with Nft() as nft:
-        if copies.has_copies(_listed(nft, "list chain ip nat PREROUTING")) and _with_originals() is None:
+        if copies.has_copies(_listed(nft, "list chain ip nat PREROUTING")) and _rules_if_readable() is None:
             _clean(nft, copies.FAMILIES)
 
 
@@ -46,7 +46,7 @@ def make_readable() -> None:
     """
     remove_copies()
     with Nft() as nft:
-        _clean(nft, [family for family in copies.FAMILIES if _unreadable(nft, family)])
+        _clean(nft, [family for family in copies.FAMILIES if _unreadable_tables(nft, family)])
 
 
 def _clean(nft: Nft, families: Sequence[str]) -> None:
@@ -61,7 +61,7 @@ def _clean(nft: Nft, families: Sequence[str]) -> None:
         nft.run("\n".join(commands))
         log.info("removed the engine's rules that were loaded with a saved ruleset", commands=len(commands))
     for family in families:
-        for name in _unreadable(nft, family):
+        for name in _unreadable_tables(nft, family):
             command = f"list table {family} {name}"
             table = relocation.ListedTable(family, name, nft.with_handles(command), nft.listing(command))
             target = relocation.new_name(table, nft.tables())
@@ -69,7 +69,7 @@ def _clean(nft: Nft, families: Sequence[str]) -> None:
             log.warning("moved rules that iptables cannot read", table=f"{family} {name}", to=f"{family} {target}")
 
 
-def _unreadable(nft: Nft, family: str) -> list[str]:
+def _unreadable_tables(nft: Nft, family: str) -> list[str]:
     """Returns which of a family's tables filter, nat and raw iptables cannot read, or would misread."""
     return [
         table
@@ -79,7 +79,7 @@ def _unreadable(nft: Nft, family: str) -> list[str]:
     ]
 
 
-def _with_originals() -> Rules | None:
+def _rules_if_readable() -> Rules | None:
     """Returns the host's iptables rules. Returns None if iptables fails, or does not show the engine's jump to
     DOCKER in PREROUTING.
     """

@@ -113,7 +113,7 @@ class EngineRules:
         self._udp_ports: frozenset[int] | None = None  # forwarded to containers at the last comparison
         self._review_at_s = 0.0
         #: A message about rules that cannot be restored, with the remedy. It is empty when nothing is wrong.
-        self._complaint = ""
+        self._problem = ""
 
     def start(self) -> None:
         """Starts the loop that watches and restores the engine's rules, and schedules the first comparison."""
@@ -138,7 +138,8 @@ class EngineRules:
         except PyswarmError as exc:
             # A silent engine is reported elsewhere. A single refusal may mean that somebody else has just made a
             # chain.
-            self._failures += isinstance(exc, OverlayError)
+            if isinstance(exc, OverlayError):
+                self._failures += 1
             if self._failures == _FAILURES:
                 log.warning("the engine's iptables rules cannot be restored", reason=f"{exc}; {_REMEDY}")
             self._passes.wake()
@@ -162,9 +163,12 @@ class EngineRules:
             await self._clock.sleep(CHECK_PAUSE_S)
         else:
             trouble = trouble or f"the engine's rules are removed again and again; {_REMEDY}"
-        held = sum(len(rules) for chains in plan.engines(self._known or {}).values() for rules in chains.values())
-        trouble = trouble or self._complaint
-        return held, [Finding("rule", FAILED, trouble, repaired=False)] if trouble else []
+        rule_count = sum(
+            len(rules) for chains in plan.engines(self._known or {}).values() for rules in chains.values()
+        )
+        trouble = trouble or self._problem
+        findings = [Finding("rule", FAILED, trouble, repaired=False)] if trouble else []
+        return rule_count, findings
 
     async def reconcile(self) -> bool:
         """Compares the engine's rules with the remembered rules once, and restores those that have been missing
@@ -194,11 +198,11 @@ class EngineRules:
                 if due and not missing:
                     await self._review(seen, host)
                     return False
-                return await self._settle(known, seen, missing)
-            missing = rebuild.rudiments(view.version, seen, bridged=not _BRIDGES.isdisjoint(host.devices))
-            settled = await self._settle(missing, seen, missing)
+                return await self._restore_when_settled(known, seen, missing)
+            missing = rebuild.missing_essentials(view.version, seen, bridged=not _BRIDGES.isdisjoint(host.devices))
+            settled = await self._restore_when_settled(missing, seen, missing)
             if settled and missing:
-                self._complain(f"the engine's rules were removed before this daemon had seen them; {_REMEDY}")
+                self._set_problem(f"the engine's rules were removed before this daemon had seen them; {_REMEDY}")
             return settled
 
     def _forget(self, engine: EngineProcess | None) -> None:
@@ -208,7 +212,7 @@ class EngineRules:
         self._engine, self._known, self._put_back = engine, None, {}
         self._missing.forget()
         self._correction.forget()
-        self._complain("")
+        self._set_problem("")
 
     async def _read(self) -> Rules:
         """Returns the host's iptables rules.
@@ -219,17 +223,17 @@ class EngineRules:
         """
         seen = await self._thread.run(readable_rules)
         before, now = self._udp_ports, plan.udp_ports(seen)
-        if before is not None and (begun := now - before):
+        if before is not None and (new_ports := now - before):
             try:
-                here = await self._thread.run(own_addrs)
-                await self._thread.run(lambda: delete_flows(engine_search(begun, here)))
+                host_addrs = await self._thread.run(own_addrs)
+                await self._thread.run(lambda: delete_flows(engine_search(new_ports, host_addrs)))
             except OverlayError as exc:
-                log.warning("UDP senders may not reach a new port", ports=sorted(begun), reason=str(exc))
+                log.warning("UDP senders may not reach a new port", ports=sorted(new_ports), reason=str(exc))
                 return seen
         self._udp_ports = now
         return seen
 
-    async def _settle(self, known: Rules, seen: Rules, missing: Rules) -> bool:
+    async def _restore_when_settled(self, known: Rules, seen: Rules, missing: Rules) -> bool:
         """Restores the ``missing`` rules once they have been missing for long enough. Returns whether nothing is
         missing any more; the present rules are then remembered.
         """
@@ -241,7 +245,7 @@ class EngineRules:
         if missing:
             await self._thread.run(lambda: restore_rules(plan.restoration(missing, known, seen)))
             self._put_back, self._review_at_s = plan.united(self._put_back, missing), now_s + REVIEW_S
-            self._tell(missing, seen)
+            self._report_restored(missing, seen)
             seen = await self._read()
             if _damage(missing, seen):
                 return False
@@ -278,9 +282,9 @@ class EngineRules:
             await self._thread.run(
                 lambda: restore_rules(plan.restoration(ports, rebuild.with_ports(seen, ports), seen))
             )
-            self._tell(ports, seen)
+            self._report_restored(ports, seen)
 
-    def _tell(self, missing: Rules, seen: Rules) -> None:
+    def _report_restored(self, missing: Rules, seen: Rules) -> None:
         """Logs which chains and rules were restored, and passes that to ``on_repaired``."""
         found = []
         for table, chains in missing.items():
@@ -290,13 +294,13 @@ class EngineRules:
         log.warning("restored the engine's iptables rules, which had been removed", found=[f.text for f in found])
         self._on_repaired(found)
 
-    def _complain(self, text: str) -> None:
+    def _set_problem(self, text: str) -> None:
         """Stores the message that `check` reports about rules that cannot be restored, and logs it if it is new.
         An empty text clears it.
         """
-        if text and text != self._complaint:
+        if text and text != self._problem:
             log.warning("the engine's iptables rules cannot be restored", reason=text)
-        self._complaint = text
+        self._problem = text
 
 
 def _damage(known: Rules, seen: Rules, host: EngineHost | None = None) -> Rules:

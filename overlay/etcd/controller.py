@@ -142,7 +142,7 @@ class EtcdController:
             health = await self._inspect(plan)
             limits = self._timeouts()
             if self._failed_bootstraps and health.unreachable_for_s >= limits.broken_after_s:
-                self._failed(plan.members)
+                self._record_failures(plan.members)
             step = next_step(plan, self._with_failures(managers), health, limits)
             try:
                 # Users are updated first, as steps may take long, and a node without a user cannot read the data
@@ -151,13 +151,15 @@ class EtcdController:
                     await self._users.ensure(roles)
                 if isinstance(step, Settled | Wait):
                     return step
-                before, plan = plan, await self._do(step, plan, roles)
+                before, plan = plan, await self._take_step(step, plan, roles)
             except EtcdError as exc:
-                self._note(f"{type(step).__name__}: {exc}")
+                self._log_refusal(f"{type(step).__name__}: {exc}")
                 return Wait(str(exc))
             if isinstance(step, Remove):
                 gone = [member for member in before.members if member not in plan.members]
-                self._failed(member for member in gone if managers.addrs.get(member.node_id) == member.addr)
+                self._record_failures(
+                    member for member in gone if managers.addrs.get(member.node_id) == member.addr
+                )
             elif isinstance(step, AddLearner | Bootstrap):
                 # The newcomer has its own time to start, even where etcd failed before.
                 self._failed_at.pop(plan.members[-1].node_id, None)
@@ -166,7 +168,7 @@ class EtcdController:
                 return step  # daemons have to start or restart etcd first
         return step
 
-    def _failed(self, members: Iterable[EtcdMember]) -> None:
+    def _record_failures(self, members: Iterable[EtcdMember]) -> None:
         """Records that etcd has failed on the nodes of these members, so that other nodes are tried first."""
         self._failed_at.update({member.node_id: self._clock.monotonic() for member in members})
 
@@ -183,7 +185,7 @@ class EtcdController:
         factor = 2 ** min(self._failed_bootstraps, 4)
         return dataclasses.replace(self._limits, broken_after_s=self._limits.broken_after_s * factor)
 
-    def _note(self, refusal: str) -> None:
+    def _log_refusal(self, refusal: str) -> None:
         """Logs why etcd refused a step, unless the last refusal had the same reason."""
         if refusal != self._refusal:
             log.debug("etcd does not take this step yet", reason=refusal)
@@ -259,7 +261,7 @@ class EtcdController:
         except EtcdError as exc:
             log.warning("the alarm was not cleared", reason=str(exc))
 
-    async def _do(self, step: EtcdStep, plan: EtcdPlan, roles: Mapping[str, str]) -> EtcdPlan:
+    async def _take_step(self, step: EtcdStep, plan: EtcdPlan, roles: Mapping[str, str]) -> EtcdPlan:
         """Carries out one step of etcd's management, and returns the plan that is stored afterwards.
 
         etcd is changed before the plan is stored. If the leader is lost in between, etcd may have a member that is

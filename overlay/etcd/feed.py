@@ -109,7 +109,7 @@ class MapFeed:
     async def run(self) -> None:
         """Reads the changes and wakes the workers' streams, until etcd ends the watch."""
         try:
-            await until_first_ends(self._read(), self._tell())
+            await until_first_ends(self._read(), self._wake_workers())
         except EtcdError as exc:
             self._failure = exc
         except grpc.aio.AioRpcError as exc:
@@ -129,7 +129,7 @@ class MapFeed:
         self._require_open()
         if first_revision > self._header.revision + 1:
             # The worker has listed the map, and knows more than the last message said. Or etcd has lost something.
-            self._note(await self._ask())
+            self._keep_newest_header(await self._header_at())
         first_revision = first_revision or self._header.revision + 1
         position = self._history.position_of(first_revision)
         yield rpc_pb2.WatchResponse(header=self._header, created=True).SerializeToString()
@@ -158,10 +158,10 @@ class MapFeed:
 
     async def _read(self) -> None:
         """Opens the watch of etcd, and appends its changes to the history until the watch ends."""
-        self._note(await self._ask())
+        self._keep_newest_header(await self._header_at())
         first = max(self._header.revision - FIRST_REVISIONS, 2)
         try:
-            await self._ask(first - 1)
+            await self._header_at(first - 1)
         except EtcdCompacted:
             first = self._header.revision + 1
         self._history = History(first)
@@ -177,7 +177,7 @@ class MapFeed:
                 response = rpc_pb2.WatchResponse.FromString(message)
                 if response.canceled:
                     return
-                self._note(response.header)
+                self._keep_newest_header(response.header)
                 self._opened.set()
                 for revision, changes in groupby(response.events, key=lambda event: event.kv.mod_revision):
                     only = rpc_pb2.WatchResponse(header=response.header, events=changes)
@@ -187,12 +187,12 @@ class MapFeed:
         finally:
             stream.cancel()
 
-    def _note(self, header: Any) -> None:
+    def _keep_newest_header(self, header: Any) -> None:
         """Remembers the header of a response from etcd, unless a header with a later revision is known."""
         if self._header is None or header.revision >= self._header.revision:
             self._header = header
 
-    async def _ask(self, revision: int = 0) -> Any:
+    async def _header_at(self, revision: int = 0) -> Any:
         """Counts the map's keys at a revision, only to return the header of etcd's response. 0 means the current
         revision. Raises EtcdCompacted if etcd no longer has the revision.
         """
@@ -203,7 +203,7 @@ class MapFeed:
         except grpc.aio.AioRpcError as exc:
             raise translate(exc, "this manager") from exc
 
-    async def _tell(self) -> None:
+    async def _wake_workers(self) -> None:
         """Wakes the workers' streams after each change, for ever. It pauses after each round, so that sending
         takes at most ``SHARE`` of a core.
         """

@@ -44,14 +44,14 @@ async def _ask(path: str) -> Release | None:
     process = await asyncio.create_subprocess_exec(path, "--version", stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
     try:
         async with asyncio.timeout(_TIMEOUT_S):
-            told, _ = await process.communicate()
+            output, _ = await process.communicate()
     except TimeoutError:
-        told = b""
+        output = b""
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    release = release_of(told.decode(errors="replace"))
+    release = release_of(output.decode(errors="replace"))
     if release is None:
         log.warning("etcd does not report its version", program=path)
     return release

@@ -169,7 +169,9 @@ class EtcdHealth:
     def release(self) -> Release | None:
         """The lowest etcd release that any member runs. It is None until every member has reported its release."""
         releases = [member.release for member in self.members]
-        return min((r for r in releases if r is not None), default=None) if None not in releases else None
+        if None in releases:
+            return None
+        return min((release for release in releases if release is not None), default=None)
 
 
 @dataclass(frozen=True)
@@ -288,9 +290,9 @@ def next_step(
         return StorePlan(_unsealed(plan), "authentication is on") if health.secured else Secure()
     return (
         _reconcile_list(plan, health)
-        or _unwanted(plan, managers, health, limits)
-        or _learner(health)
-        or _missing(plan, managers, health, limits)
+        or _removal_step(plan, managers, health, limits)
+        or _promotion_step(health)
+        or _addition_step(plan, managers, health, limits)
         or Settled()
     )
 
@@ -323,11 +325,15 @@ def why_without(plan: EtcdPlan, releases: Mapping[str, Release], node_id: str) -
         return ""
     if joins(own, min(others)):
         return ""
-    here, there = (".".join(map(str, each)) for each in (own, min(others)))
+    own_version, their_version = _version_text(own), _version_text(min(others))
     return (
-        f"this manager runs no etcd and uses that of the others: its etcd {here} cannot be in one cluster with "
-        f"their {there}; all managers need neighbouring releases of etcd"
+        f"this manager runs no etcd and uses that of the others: its etcd {own_version} cannot be in one cluster "
+        f"with their {their_version}; all managers need neighbouring releases of etcd"
     )
+
+
+def _version_text(release: Release) -> str:
+    return ".".join(map(str, release))
 
 
 def _new_member(plan: EtcdPlan, managers: EtcdHosts, node_id: str) -> EtcdMember:
@@ -357,10 +363,10 @@ def _bootstrap(plan: EtcdPlan, managers: EtcdHosts, reason: str) -> EtcdStep:
             n,
         ),
     )
-    return _found(plan, managers, candidates[0], reason) if candidates else Wait("no manager is alive")
+    return _bootstrap_on(plan, managers, candidates[0], reason) if candidates else Wait("no manager is alive")
 
 
-def _found(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
+def _bootstrap_on(plan: EtcdPlan, managers: EtcdHosts, node_id: str, reason: str) -> Bootstrap:
     """Returns the step that starts the next generation of etcd, with ``node_id`` as its only member."""
     first_member = _new_member(plan, managers, node_id)
     new = msgspec.structs.replace(
@@ -396,7 +402,9 @@ def _can_spare(health: EtcdHealth, member: MemberHealth) -> bool:
     return bool(others) and sum(m.healthy for m in others) > len(others) // 2
 
 
-def _unwanted(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
+def _removal_step(
+    plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts
+) -> EtcdStep | None:
     """Returns the step that removes the first member that has to go and can be spared, or None."""
     by_url = {m.peer_url: m for m in plan.members}
     for seen in health.members:
@@ -424,7 +432,7 @@ def _why_unwanted(planned: EtcdMember, seen: MemberHealth, managers: EtcdHosts, 
     return ""
 
 
-def _learner(health: EtcdHealth) -> EtcdStep | None:
+def _promotion_step(health: EtcdHealth) -> EtcdStep | None:
     """Returns the step that promotes etcd's learner, Wait while the learner is not healthy, or None if there is no
     learner.
     """
@@ -434,7 +442,9 @@ def _learner(health: EtcdHealth) -> EtcdStep | None:
     return None
 
 
-def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts) -> EtcdStep | None:
+def _addition_step(
+    plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: EtcdTimeouts
+) -> EtcdStep | None:
     """Returns the step that gives another manager an etcd member, or None if no manager can get a member now.
 
     The step is AddLearner, or Bootstrap if that manager's etcd is too old to join. It is Wait while a member is
@@ -460,9 +470,11 @@ def _missing(plan: EtcdPlan, managers: EtcdHosts, health: EtcdHealth, limits: Et
                 plan, members=(*plan.members, member), last_incarnation=member.incarnation
             )
             return AddLearner(member, new)
-        rested_s = managers.failed_for_s.get(node_id, limits.refound_after_s)
-        if release < health.release and rested_s >= limits.refound_after_s:
-            there, here = (".".join(map(str, each)) for each in (release, health.release))
+        since_failure_s = managers.failed_for_s.get(node_id, limits.refound_after_s)
+        if release < health.release and since_failure_s >= limits.refound_after_s:
+            older, newer = _version_text(release), _version_text(health.release)
             # The bootstrap has to be on this node. On any other, the next check would find the same conflict.
-            return _found(plan, managers, node_id, f"the etcd {there} of a manager cannot join one of {here}")
+            return _bootstrap_on(
+                plan, managers, node_id, f"the etcd {older} of a manager cannot join one of {newer}"
+            )
     return None

@@ -73,12 +73,12 @@ class MapRelay(_Handler):
                 return grpc.stream_stream_rpc_method_handler(self._watch)
         return None
 
-    async def _range(self, given: bytes, context: Any) -> bytes:
+    async def _range(self, raw_request: bytes, context: Any) -> bytes:
         try:
-            request = rpc_pb2.RangeRequest.FromString(given)
+            request = rpc_pb2.RangeRequest.FromString(raw_request)
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request cannot be read")
-        await self._check(request, context)
+        await self._require_map_keys(request, context)
         request.limit = min(request.limit or MAX_KEYS, MAX_KEYS)
         channel = await self._channel(context)
         try:
@@ -98,7 +98,7 @@ class MapRelay(_Handler):
             request = rpc_pb2.WatchRequest.FromString(first).create_request
         except DecodeError:
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "the request cannot be read")
-        await self._check(request, context)
+        await self._require_map_keys(request, context)
         if (request.key, request.range_end) != (self._root, prefix_end(self._root)):
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "only the whole map can be watched")
         node_id = peer_identity(context).node_id
@@ -122,10 +122,10 @@ class MapRelay(_Handler):
             self._owner.spawn(self._feed.run(), "feed")
         return self._feed
 
-    async def _check(self, asked: Any, context: Any) -> None:
+    async def _require_map_keys(self, request: Any, context: Any) -> None:
         """Aborts the gRPC call with PERMISSION_DENIED unless all requested keys are under the overlay's prefix."""
-        last = asked.range_end or asked.key + b"\0"
-        if not self._root <= asked.key < last <= prefix_end(self._root):
+        last = request.range_end or request.key + b"\0"
+        if not self._root <= request.key < last <= prefix_end(self._root):
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 
     async def _channel(self, context: Any) -> grpc.aio.Channel:

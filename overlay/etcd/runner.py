@@ -25,7 +25,7 @@ _STOP_TIMEOUT_S = 1.0
 _RETRY_FIRST_S, _RETRY_LONGEST_S = 0.5, 10.0
 _STEADY_AFTER_S = 30.0
 #: After etcd has run for this long, its earlier failures are no longer reported.
-_WELL_AFTER_S = 5.0
+_STARTED_AFTER_S = 5.0
 _REPORT_AFTER_FAILURES = 3
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
 LOG_CHECK_INTERVAL_S = 60.0
@@ -79,7 +79,7 @@ class EtcdRunner:
     @property
     def trouble(self) -> str:
         """The reason why etcd does not run, once it has failed several times in a row. It is empty otherwise."""
-        runs = self._process is not None and self._clock.monotonic() - self._started_s > _WELL_AFTER_S
+        runs = self._process is not None and self._clock.monotonic() - self._started_s > _STARTED_AFTER_S
         return self._failure if self._failures >= _REPORT_AFTER_FAILURES and not runs else ""
 
     def move(self, addr: str) -> None:
@@ -120,7 +120,7 @@ class EtcdRunner:
             if wanted is None:
                 self._forget_failures()
                 with contextlib.suppress(OSError):  # the next start deletes what is left
-                    self._tidy(None)
+                    self._delete_other_folders(None)
                 await self._changed.wait()
                 continue
             failure = await self._run_one(wanted)
@@ -133,7 +133,7 @@ class EtcdRunner:
         """
         self._started_s, self._outdated = self._clock.monotonic(), False
         try:
-            self._tidy(wanted)
+            self._delete_other_folders(wanted)
             self._process = await self._spawn(wanted)
         except OSError as exc:
             return f"etcd cannot be started: {exc}"
@@ -157,7 +157,7 @@ class EtcdRunner:
             await asyncio.shield(self._end_process())
         if self._clock.monotonic() - self._started_s > _STEADY_AFTER_S:
             self._forget_failures()
-        return f"etcd ended with code {exited.result()}: {self._last_words()}"
+        return f"etcd ended with code {exited.result()}: {self._last_logged_error()}"
 
     async def _spawn(self, wanted: EtcdAssignment) -> ChildProcess | None:
         """Starts etcd for this assignment, and returns its process. Returns None if etcd is not installed."""
@@ -207,7 +207,7 @@ class EtcdRunner:
     def _log_file(self) -> Path:
         return self._data_dir / "etcd.log"
 
-    def _tidy(self, wanted: EtcdAssignment | None) -> None:
+    def _delete_other_folders(self, wanted: EtcdAssignment | None) -> None:
         """Deletes all data directories of etcd except the directory of the ``wanted`` assignment."""
         self._data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         for folder in self._data_dir.iterdir():
@@ -233,7 +233,7 @@ class EtcdRunner:
         self._log_start_bytes = 0
         self._log_file.with_suffix(".log.1").write_bytes(newest)
 
-    def _last_words(self) -> str:
+    def _last_logged_error(self) -> str:
         """Returns the last error that the latest etcd process has logged, or else its last line, for a message to
         users.
         """
@@ -244,7 +244,8 @@ class EtcdRunner:
         except OSError:
             return ""
         errors = [found[1] for line in lines if (found := _ERROR.search(line))]
-        return (errors or lines or [""])[-1][:300]
+        candidates = errors or lines
+        return candidates[-1][:300] if candidates else ""
 
 
 def _needs_restart(running: EtcdAssignment, wanted: EtcdAssignment) -> bool:

@@ -66,20 +66,8 @@ class EtcdWriter:
         have = self._written if self._written is not None else await self._read(fence)
         # Unknown until everything is written: after an error the next sync reads it again.
         self._written = None
-        if full or changed is None:
-            puts, deletes = difference(have, self._keys.flatten(state))
-        else:
-            some = self._keys.flatten_some(state, changed)
-            puts = {k: v for k, v in some.items() if v is not None and have.get(k) != v}
-            deletes = [k for k, v in some.items() if v is None and k in have]
-        # An address's old owner is deleted before the new one is written. What endpoints refer to is written
-        # before them and deleted after them.
-        ops: list[Op] = [
-            *((k, None) for k in deletes if self._keys.is_endpoint(k)),
-            *((k, v) for k, v in puts.items() if not self._keys.is_endpoint(k)),
-            *((k, v) for k, v in puts.items() if self._keys.is_endpoint(k)),
-            *((k, None) for k in deletes if not self._keys.is_endpoint(k)),
-        ]
+        puts, deletes = self._difference(have, state, None if full else changed)
+        ops = self._ordered(puts, deletes)
         if full or ops:
             ops.append((self._keys.synced, encode_synced(fence, ask=ask)))
         for batch in in_batches(ops):
@@ -96,12 +84,38 @@ class EtcdWriter:
             log.debug("state written to etcd", full=full, puts=len(puts), deletes=len(deletes))
         return SyncResult(len(puts), len(deletes), reported=bool(ops))
 
+    def _difference(
+        self, have: dict[bytes, bytes], state: OverlayState, changed: Iterable[EntryKey] | None
+    ) -> tuple[dict[bytes, bytes], list[bytes]]:
+        """Returns the puts and deletes that turn etcd's content ``have`` into ``state``. Unless ``changed`` is
+        None, only those entries are compared."""
+        if changed is None:
+            return difference(have, self._keys.flatten(state))
+        wanted = self._keys.flatten_some(state, changed)
+        puts = {key: value for key, value in wanted.items() if value is not None and have.get(key) != value}
+        deletes = [key for key, value in wanted.items() if value is None and key in have]
+        return puts, deletes
+
+    def _ordered(self, puts: dict[bytes, bytes], deletes: list[bytes]) -> list[Op]:
+        """Returns the puts and deletes in an order that is safe to split into several transactions.
+
+        An endpoint is deleted before another endpoint gets its address. The nodes, networks and services to which
+        endpoints refer are written before the endpoints, and deleted after them.
+        """
+        is_endpoint = self._keys.is_endpoint
+        return [
+            *((key, None) for key in deletes if is_endpoint(key)),
+            *((key, value) for key, value in puts.items() if not is_endpoint(key)),
+            *((key, value) for key, value in puts.items() if is_endpoint(key)),
+            *((key, None) for key in deletes if not is_endpoint(key)),
+        ]
+
     async def _read(self, fence: Fence) -> dict[bytes, bytes]:
         """Returns all entries that etcd holds. Raises EtcdFenced if a newer leader has written."""
         listing = await self._client.list(self._keys.root)
         held = next((kv.value for kv in listing.kvs if kv.key == self._keys.fence), None)
         self._fence_held = held is not None
-        self._check(held, fence)
+        self._check_fence(held, fence)
         return {kv.key: kv.value for kv in listing.kvs if self._keys.is_entry(kv.key)}
 
     async def _write(self, ops: list[Op], fence: Fence) -> None:
@@ -118,10 +132,10 @@ class EtcdWriter:
             self._fence_held = True
             return
         held = await self._client.get(self._keys.fence)
-        self._check(held.value if held else None, fence)
+        self._check_fence(held.value if held else None, fence)
         raise EtcdUnavailable("etcd was emptied or written by someone else; reading it again")
 
-    def _check(self, held: bytes | None, fence: Fence) -> None:
+    def _check_fence(self, held: bytes | None, fence: Fence) -> None:
         """Raises EtcdFenced if the fence that etcd holds is newer than ``fence``, and EtcdError if it is
         malformed.
         """

@@ -111,9 +111,10 @@ def desired_networks(
     """
     networks = sorted(attached, key=lambda n: n.vni)
     by_network: dict[str, list[EndpointEntry]] = {n.network_id: [] for n in networks}
-    for endpoint in state.endpoints.values() if state is not None else ():
-        if (group := by_network.get(endpoint.network_id)) is not None:
-            group.append(endpoint)
+    if state is not None:
+        for endpoint in state.endpoints.values():
+            if (group := by_network.get(endpoint.network_id)) is not None:
+                group.append(endpoint)
     peers: dict[NetworkTransport, dict[str, str]] = {}
     desired = []
     for network in networks:
@@ -130,15 +131,19 @@ def desired_networks(
                 # The kernel clamps silently; asking for more than fits would never compare equal again.
                 mtu=min(network.mtu, transport.mtu(underlay)),
                 entries=entries,
-                here=_macs_on(node_id, endpoints),
+                here=_addrs_by_mac(node_id, endpoints),
             )
         )
     return desired
 
 
-def _macs_on(node_id: str, endpoints: Iterable[EndpointEntry]) -> dict[str, str]:
+def _addrs_by_mac(node_id: str, endpoints: Iterable[EndpointEntry]) -> dict[str, str]:
     """Returns the address of each endpoint on a node, by its MAC."""
-    return {mac: each.addr for each in endpoints if each.node_id == node_id and (mac := normal_mac(each.mac))}
+    addrs = {}
+    for endpoint in endpoints:
+        if endpoint.node_id == node_id and (mac := normal_mac(endpoint.mac)):
+            addrs[mac] = endpoint.addr
+    return addrs
 
 
 def plan_network(want: DesiredNetwork, have: KernelNetwork, transport: Transport) -> list[NetworkOp]:
@@ -248,7 +253,8 @@ def repairs_among(
     bridge = [op for op in ops if isinstance(op, CreateBridge)]
     made = [op for op in ops if isinstance(op, CreateVxlan)]
     if bridge or made:
-        return [*bridge, *(made if before.vxlan == want.vxlan else ())]
+        # A VXLAN device whose desired settings have changed is recreated on purpose.
+        return [*bridge, *made] if before.vxlan == want.vxlan else [*bridge]
     if before.entries is None:
         return []
     same_device = before.vxlan == want.vxlan and before.mtu == want.mtu

@@ -104,7 +104,7 @@ class Reconciler:
         self._applied |= {want.network.network_id: want for want, _ in changes}
         clamped = [want.network.name for want, _ in changes if want.mtu < want.network.mtu]
         for want, _ in changes:
-            self._route(want, state, compare=False)
+            self._reconcile_routes(want, state, compare=False)
         return NetworkOutcome(operations=len(ops), clamped=clamped)
 
     def _announce(self, want: DesiredNetwork, ops: list[NetworkOp]) -> None:
@@ -120,7 +120,9 @@ class Reconciler:
             with suppress(OverlayError), netlink(Kernel) as kernel:
                 kernel.apply(learned)
 
-    def _route(self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool) -> list[Finding]:
+    def _reconcile_routes(
+        self, want: DesiredNetwork, state: OverlayState | None, *, compare: bool
+    ) -> list[Finding]:
         """Updates the nftables table of a routed network to match the network's entries, and returns what was
         repaired. Does nothing for other networks.
         """
@@ -166,12 +168,13 @@ class Reconciler:
                     if want.mtu < want.network.mtu:
                         outcome.clamped.append(want.network.name)
                     try:
-                        self._network(kernel, devices, want, transports.of(want.network), outcome)
+                        self._reconcile_network(kernel, devices, want, transports.of(want.network), outcome)
                     except OverlayError as exc:
                         self._applied.pop(network_id, None)
                         outcome.failures[network_id] = exc
-                    repaired = self._route(want, state, compare=True)
-                    outcome.repairs += bool(repaired)
+                    repaired = self._reconcile_routes(want, state, compare=True)
+                    if repaired:
+                        outcome.repairs += 1
                     outcome.repaired += repaired
                 with suppress(OverlayError):  # a reloaded firewall may have brought saved routes back
                     self._prune_routes(devices, networks)
@@ -183,7 +186,7 @@ class Reconciler:
             outcome.failures = {n.network_id: exc for n in networks}
         return outcome
 
-    def _network(
+    def _reconcile_network(
         self, kernel: Kernel, devices: Devices, want: DesiredNetwork, transport: Transport, outcome: NetworkOutcome
     ) -> None:
         """Compares one network with the kernel, applies the differences, and adds the counts and repairs to
@@ -217,8 +220,10 @@ class Reconciler:
             devices = kernel.devices()
             alias = ALIAS_PREFIX + network_id
             vnis = {link.params.vni for link in devices.vxlans.values() if link.alias == alias}
-            for each in vnis | ({vni} if vni is not None else set()):
-                kernel.apply(plan_removal(each, kernel.network(each, devices)))
+            if vni is not None:
+                vnis.add(vni)
+            for network_vni in vnis:
+                kernel.apply(plan_removal(network_vni, kernel.network(network_vni, devices)))
             self._prune_routes(kernel.devices())
 
     def prune(self, attached: Iterable[LocalNetwork], keep_network_ids: Iterable[str]) -> list[str]:

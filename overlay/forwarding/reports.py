@@ -29,16 +29,16 @@ class ProblemLog:
         if outcome.repairs:
             log.warning("undid outside changes to the overlay", changes=outcome.repairs)
         if outcome.host_failure is not None:
-            self._say("", str(outcome.host_failure))
+            self._warn_once("", str(outcome.host_failure))
         for network in networks:
             if (error := outcome.failures.get(network.network_id)) is not None:
-                self._say(network.network_id, str(error), network=network.name)
+                self._warn_once(network.network_id, str(error), network=network.name)
             elif network.name in outcome.unknown:
                 reason = "etcd does not list this network; its entries stay as they are"
-                self._say(network.network_id, reason, network=network.name)
+                self._warn_once(network.network_id, reason, network=network.name)
             elif network.name in outcome.clamped:
                 reason = "the network's MTU does not fit into packets between hosts; large packets will be lost"
-                self._say(network.network_id, reason, network=network.name)
+                self._warn_once(network.network_id, reason, network=network.name)
             elif self._reported.pop(network.network_id, None) is not None:
                 log.info("network has recovered", network=network.name)
 
@@ -53,7 +53,7 @@ class ProblemLog:
         """Logs why published ports do not match the desired state, unless that reason was the last to be
         logged.
         """
-        self._say(_MESH, reason)
+        self._warn_once(_MESH, reason)
 
     def mesh_in_order(self, repairs: int) -> None:
         """Records that published ports match the desired state. Logs the number of ``repairs`` if there were any,
@@ -64,7 +64,7 @@ class ProblemLog:
         if self._reported.pop(_MESH, None) is not None:
             log.info("published ports have recovered")
 
-    def _say(self, key: str, reason: str, **fields: Any) -> None:
+    def _warn_once(self, key: str, reason: str, **fields: Any) -> None:
         """Logs a warning, unless the last warning for ``key`` had the same reason."""
         if self._reported.get(key) != reason:
             self._reported[key] = reason

@@ -75,9 +75,9 @@ def pass_findings(
         return Finding("network", FAILED, text, network, repaired=False)
 
     names = {network.network_id: network.name for network in networks}
-    found = [failed(str(exc), names.get(each, each)) for each, exc in outcome.failures.items()]
-    unheard = "etcd does not list it; its entries stay as they are"
-    found += [failed(unheard, name) for name in outcome.unknown]
+    found = [failed(str(exc), names.get(network_id, network_id)) for network_id, exc in outcome.failures.items()]
+    unlisted = "etcd does not list it; its entries stay as they are"
+    found += [failed(unlisted, name) for name in outcome.unknown]
     if trouble:
         found.append(failed(trouble))
     return PassFindings(outcome.compared + mesh.compared, outcome.repaired + mesh.repaired, found)
@@ -123,7 +123,7 @@ class Forwarding:
         self._searched_write: Synced | None = None
         self._monitor = Monitor(self.resync)
         #: Whether the next pass has to compare everything with the kernel.
-        self._in_doubt = True
+        self._needs_comparison = True
         #: Whether something other than the state has changed since the last pass.
         self._has_changes = False
         #: The state that the last pass brought everything to, and the tasks of hosts that were away; None if
@@ -174,16 +174,16 @@ class Forwarding:
         """Schedules a pass that removes the forwarding entries of ended tasks. Call it once DNS names and virtual
         IPs no longer lead to them.
         """
-        self._change()
+        self._force_pass()
 
-    def _change(self) -> None:
+    def _force_pass(self) -> None:
         """Schedules a pass that runs even if the desired state is unchanged."""
         self._has_changes = True
         self._passes.wake()
 
     def resync(self) -> None:
         """Schedules a full comparison of networks and published ports with the kernel."""
-        self._in_doubt = True
+        self._needs_comparison = True
         self._passes.wake()
 
     @property
@@ -218,7 +218,7 @@ class Forwarding:
                 if guards:
                     # The VNI may be another program's, whose frames must not be dropped.
                     self._mesh.unguard(network.vni)
-                    self._change()
+                    self._force_pass()
                 raise error
             self._attached[network.network_id] = network
             self._publish()
@@ -256,7 +256,7 @@ class Forwarding:
     def set_egress_addr(self, client_id: str, egress_addr: str) -> None:
         """Sets the address of a local container on the egress bridge, at which its published ports are reached."""
         if self._mesh.set_egress_addr(client_id, egress_addr) and publishes(self._desired.state):
-            self._change()
+            self._force_pass()
 
     async def let_in(self, client_id: str, egress_addr: str) -> None:
         """Routes published ports to a local container at its address on the egress bridge.
@@ -311,7 +311,7 @@ class Forwarding:
         """
         self._mesh.forget(client_id)
         if publishes(self._desired.state):
-            self._change()
+            self._force_pass()
 
     async def make_entries(self, state: OverlayState) -> None:
         """Makes sure that the ready tasks of ``state`` have their FDB and neighbour entries, and runs a pass if
@@ -333,15 +333,15 @@ class Forwarding:
         async with self._passes.turn:
             outcome = await self._network_pass(self.attached)
             in_order = await self._mesh_pass(self._desired.state)
-        trouble = await self._search() if in_order else self._reports.mesh_trouble
-        unheard = "" if self._desired.state else "no state was received from etcd yet"
-        return pass_findings(self.attached, outcome, self._mesh.last, trouble or unheard)
+        trouble = await self._delete_stale_flows() if in_order else self._reports.mesh_trouble
+        no_state = "" if self._desired.state else "no state was received from etcd yet"
+        return pass_findings(self.attached, outcome, self._mesh.last, trouble or no_state)
 
     async def _search_and_retry(self) -> None:
-        if await self._search():
+        if await self._delete_stale_flows():
             self._retry_later()
 
-    async def _search(self) -> str:
+    async def _delete_stale_flows(self) -> str:
         """Deletes the conntrack entries of flows that earlier passes have made stale, such as flows to removed
         tasks. Returns the error's text if that fails, and otherwise an empty string.
         """
@@ -357,7 +357,7 @@ class Forwarding:
                 return str(exc)
             self._searched_write = applied
         self._report_routes(self._applied_write)
-        self._change()  # their routes can go now
+        self._force_pass()  # their routes can go now
         return ""
 
     # --- passes; the callers of _pass_over_all, _network_pass and _mesh_pass hold the lock ``turn`` ---
@@ -373,7 +373,7 @@ class Forwarding:
         """Runs one pass over networks and published ports, unless nothing relevant has changed, and schedules a
         retry if it fails.
         """
-        compare, self._in_doubt = self._in_doubt, False
+        compare, self._needs_comparison = self._needs_comparison, False
         has_changes, self._has_changes = self._has_changes, False
         async with self._passes.turn:
             state, away = self._desired.state, self._desired.away
@@ -442,10 +442,10 @@ class Forwarding:
         self._followed = None
         state, started_s = self._desired.state, self._clock.monotonic()
         want = with_away(self._order.state_for_entries(state), self._desired.away)
-        bring = self._reconciler.run if compare else self._reconciler.follow
+        reconcile = self._reconciler.run if compare else self._reconciler.follow
         # The kernel reports our own changes too. Afterwards they agree with what is in place.
         with self._monitor.held():
-            outcome = await self._thread.run(lambda: bring(want, networks))
+            outcome = await self._thread.run(lambda: reconcile(want, networks))
             self._publish()
         ended_s = self._clock.monotonic()
         self._pace.worked(started_s, ended_s)
@@ -486,7 +486,7 @@ class Forwarding:
     def _publish(self) -> None:
         """Passes the entries that are now applied to the kernel monitor and to the metrics."""
         watched = self._reconciler.watched()
-        for index, entries_there in self._mesh.watched().items():
-            watched.ports[index] = watched.bridges[index] = entries_there
+        for index, entries in self._mesh.watched().items():
+            watched.ports[index] = watched.bridges[index] = entries
         self._monitor.watch(watched)
         self._metrics.in_place(len(self._attached), self._reconciler.applied_entries())

@@ -45,10 +45,12 @@ def device_subnets() -> dict[str, set[str]]:
         raise OverlayError(f"netlink failed: {exc}") from exc
 
 
-def _change(verb: str, addr: str, fine: int) -> None:
-    """Adds (``add``) or removes (``del``) an address of the loopback device. The errno ``fine`` is ignored."""
+def _change(verb: str, addr: str, ignored_errno: int) -> None:
+    """Adds (``add``) or removes (``del``) an address of the loopback device. ``ignored_errno`` means that this was
+    done already, and is no error.
+    """
     try:
         with LinkChanges() as changes:
-            changes.change_addr(verb, "lo", addr, fine)
+            changes.change_addr(verb, "lo", addr, ignored_errno)
     except OSError as exc:
         raise OverlayError(f"netlink failed: {exc}") from exc

@@ -137,7 +137,7 @@ def rival_mac(addr: str) -> str:
             known = [attrs.get(rtnetlink.NDA_LLADDR, b"") for _, _, attrs in route.neighbours(index)]
         if len(own := macs.get(index, b"")) != len(_mac(_BROADCAST)) or not any(own):
             return ""
-        innocent = {mac.hex(":") for mac in (*macs.values(), *known)}
+        harmless_macs = {mac.hex(":") for mac in (*macs.values(), *known)}
         device = socket.if_indextoname(index)
         with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as sock:
             narrow(sock, _FILTER)
@@ -146,9 +146,9 @@ def rival_mac(addr: str) -> str:
             until = time.monotonic() + _CONFLICT_WAIT_S
             while (left_s := until - time.monotonic()) > 0:
                 sock.settimeout(left_s)
-                who = read_reply(sock.recv(256))
-                if who is not None and who[0] == addr and who[1] not in innocent:
-                    return who[1]
+                sender = read_reply(sock.recv(256))
+                if sender is not None and sender[0] == addr and sender[1] not in harmless_macs:
+                    return sender[1]
     except (OSError, OverlayError):
         return ""  # mostly the timeout
     return ""
@@ -158,7 +158,7 @@ def narrow(sock: socket.socket, instructions: Sequence[tuple[int, int, int, int]
     """Attaches a BPF filter to a packet socket, makes the socket ignore outgoing packets, enlarges its buffer and
     makes it non-blocking. Packets that arrived earlier may still be queued.
     """
-    code = b"".join(struct.pack("=HBBI", *each) for each in instructions)
+    code = b"".join(struct.pack("=HBBI", *instruction) for instruction in instructions)
     buffer = ctypes.create_string_buffer(code, len(code))
     program = struct.pack("@HP", len(instructions), ctypes.addressof(buffer))
     sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
@@ -189,8 +189,8 @@ def _answers(
             frame, (port, *_) = sock.recvfrom(256)
         except BlockingIOError:
             return
-        who = read_reply(frame)
-        if who is not None and (question := waiting.pop((port, *who), None)) is not None:
+        sender = read_reply(frame)
+        if sender is not None and (question := waiting.pop((port, *sender), None)) is not None:
             yield question
 
 

@@ -35,7 +35,7 @@ def spare_overlay_bridges(changes: LinkChanges, bridges: Iterable[BridgeLink]) -
     host_wide = {table for table, value in values.items() if value == "1"}
     # Bridges that are made later need the flag too, though the host's setting is off by then. The flag of the
     # engine's first bridge shows that it was on, also to the next process.
-    moved = {table for b in others if b.name == _ENGINE_BRIDGE for table in b.nf_call if values[table]}
+    moved = {table for table in _engine_bridge_flags(others) if values[table]}
     changed = False
     for bridge in others:
         always = {_GUARDED} if bridge.name == EGRESS_DEVICE and values[_GUARDED] else set()
@@ -53,14 +53,17 @@ def give_back(changes: LinkChanges, bridges: Iterable[BridgeLink]) -> None:
     if the overlay had turned it off, and then clears the bridges' own flags. Raises OverlayError.
     """
     others = [b for b in bridges if not is_overlay_bridge(b.name)]
-    moved = {
-        table for b in others if b.name == _ENGINE_BRIDGE for table in b.nf_call if _read(_SETTINGS[table]) == "0"
-    }
+    moved = {table for table in _engine_bridge_flags(others) if _read(_SETTINGS[table]) == "0"}
     for table in moved:
         _write(_SETTINGS[table], "1")
     for bridge in others:
         if own := moved & bridge.nf_call:
             changes.set_bridge_nf(bridge.name, own, False)
+
+
+def _engine_bridge_flags(bridges: Iterable[BridgeLink]) -> frozenset[str]:
+    """Returns the firewalls for which the bridge docker0 has its own netfilter flag set."""
+    return next((bridge.nf_call for bridge in bridges if bridge.name == _ENGINE_BRIDGE), frozenset())
 
 
 def _write(path: Path, value: str) -> None:

@@ -118,7 +118,7 @@ def conntrack_usage() -> ConntrackUsage:
     connections.
     """
     with suppress(OSError):
-        entries, limit = (int((_SETTINGS / f"nf_conntrack_{each}").read_text()) for each in ("count", "max"))
+        entries, limit = (int((_SETTINGS / f"nf_conntrack_{suffix}").read_text()) for suffix in ("count", "max"))
         return ConntrackUsage(entries, limit)
     return ConntrackUsage()
 
@@ -174,9 +174,8 @@ def _matching_flow(attrs: Attrs, search: FlowSearch) -> Flow | None:
         routed_to_port=_number(_nested(reply, _TUPLE_PROTO), _PROTO_SRC_PORT),
         closed=_nested(_nested(attrs, _PROTOCOL_INFO), _INFO_TCP).get(_TCP_STATE) in _CLOSED,
     )
-    return (
-        flow if search.protocol in (None, flow.protocol) and search.routed_to in (None, flow.routed_to) else None
-    )
+    matches = search.protocol in (None, flow.protocol) and search.routed_to in (None, flow.routed_to)
+    return flow if matches else None
 
 
 def _delete_request(attrs: Attrs) -> bytes:

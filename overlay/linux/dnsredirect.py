@@ -81,8 +81,8 @@ class DnsRedirect(NamedTuple):
         """Closes this process's descriptors of the three sockets. Closing the last descriptor of ``table`` takes
         some 15 ms.
         """
-        for each in self:
-            each.close()
+        for sock in self:
+            sock.close()
 
     def has_table(self) -> bool:
         """Returns whether the nftables table that redirects the container's queries still exists."""
@@ -99,7 +99,7 @@ class DnsRedirect(NamedTuple):
         resolver without being redirected. Raises OSError.
         """
         with self._entered():
-            return with_high_descriptor(_bound(kind))
+            return with_high_descriptor(_bound_socket(kind))
 
     def forget_earlier_flows(self, *, to_engine: bool) -> None:
         """Deletes the conntrack entries of the container's earlier UDP queries, so that clients that keep one
@@ -155,8 +155,8 @@ def redirect_queries(path: str, inode: int, addrs: Collection[str]) -> DnsRedire
                 is_containers = any(addr in addrs for _, addr, _ in route.held_addresses())
             if not is_containers or namespace_at("/proc/thread-self/ns/net") != inode:
                 raise OverlayError(f"{path} is not the container's network namespace")
-            udp = undo.enter_context(with_high_descriptor(_bound(socket.SOCK_DGRAM)))
-            tcp = undo.enter_context(with_high_descriptor(_bound(socket.SOCK_STREAM)))
+            udp = undo.enter_context(with_high_descriptor(_bound_socket(socket.SOCK_DGRAM)))
+            tcp = undo.enter_context(with_high_descriptor(_bound_socket(socket.SOCK_STREAM)))
             tcp.listen(_BACKLOG)
             with TableSocket(secrets.choice(_PORT_IDS)) as tables:
                 tables.commit(packed(TABLE, list(_messages(udp.getsockname()[1], tcp.getsockname()[1]))))
@@ -175,7 +175,7 @@ def with_high_descriptor(low: socket.socket) -> socket.socket:
         return socket.socket(fileno=fcntl.fcntl(low.fileno(), fcntl.F_DUPFD_CLOEXEC, _FIRST_DESCRIPTOR))
 
 
-def _bound(kind: socket.SocketKind) -> socket.socket:
+def _bound_socket(kind: socket.SocketKind) -> socket.socket:
     """Returns a new socket that is bound to a free port of 127.0.0.11. Like the engine, it avoids port 53, on
     which the container may run a name server.
     """

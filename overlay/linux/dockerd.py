@@ -71,7 +71,10 @@ def makes_rules(arguments: Sequence[str], configuration: Mapping[str, Any]) -> b
     """Returns whether dockerd makes iptables rules, given its arguments and the content of its ``daemon.json``.
     Pure.
     """
-    options = dict(argument.removeprefix("--").partition("=")[::2] for argument in arguments)
+    options = {}
+    for argument in arguments:
+        name, _, value = argument.removeprefix("--").partition("=")
+        options[name] = value
     backend = options.get("firewall-backend") or configuration.get("firewall-backend", "")
     refused = options.get("iptables") in _FALSE or configuration.get("iptables") is False
     return not refused and backend != "nftables"

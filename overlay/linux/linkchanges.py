@@ -65,14 +65,14 @@ class LinkChanges:
                 return
             raise OverlayError(f"cannot change {op.device}: {_explain(op, exc)}") from exc
 
-    def change_addr(self, verb: str, device: str, addr: str, fine: int) -> None:
-        """Adds (``add``) or removes (``del``) a /32 address of a device. The errno ``fine`` means that this was
-        done already, and is ignored. Raises OverlayError.
+    def change_addr(self, verb: str, device: str, addr: str, ignored_errno: int) -> None:
+        """Adds (``add``) or removes (``del``) a /32 address of a device. ``ignored_errno`` means that this was
+        done already, and is no error. Raises OverlayError.
         """
         try:
             self._ipr.addr(verb, index=index_of(device), address=addr, prefixlen=32)
         except NetlinkError as exc:
-            if exc.code != fine:
+            if exc.code != ignored_errno:
                 raise OverlayError(f"cannot change the address {addr} of {device}: {exc}") from exc
 
     def set_bridge_nf(self, bridge: str, tables: Iterable[str], on: bool) -> None:
@@ -109,13 +109,13 @@ def netlink(access: Callable[[LinkChanges, rtnetlink.RouteSocket], T]) -> Iterat
 def _apply(ipr: IPRoute, op: LinkOp) -> None:
     match op:
         case DeleteLink(device=device):
-            ipr.link("del", index=_need(device, missing_ok=True))
+            ipr.link("del", index=_require_index(device, missing_ok=True))
         case CreateBridge(device=device, addr=addr, mtu=mtu, alias=alias):
             local, _, prefix_length = addr.partition("/")
             # Otherwise the bridge would take the MAC of a port, and forget its neighbours whenever that changes.
             mac = rtnetlink.mac_text(b"\x02\x42" + rtnetlink.addr_bytes(local)[-4:])
             ipr.link("add", ifname=device, kind="bridge", mtu=mtu, address=mac)
-            index = _need(device)
+            index = _require_index(device)
             ipr.addr("add", index=index, address=local, prefixlen=int(prefix_length))
             ipr.link("set", index=index, ifalias=alias, state="up")
         case CreateVxlan(device=device, params=params, mtu=mtu, alias=alias, mac=mac):
@@ -135,7 +135,7 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
             if mac:
                 attrs["address"] = mac
             ipr.link("add", ifname=device, kind="vxlan", mtu=mtu, **attrs)
-            ipr.link("set", index=_need(device), ifalias=alias)
+            ipr.link("set", index=_require_index(device), ifalias=alias)
         case SetLink(device=device, mtu=mtu, alias=alias, master=master, up=up):
             changes: dict[str, Any] = {}
             if mtu is not None:
@@ -143,14 +143,14 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
             if alias is not None:
                 changes["ifalias"] = alias
             if master is not None:
-                changes["master"] = _need(master)
+                changes["master"] = _require_index(master)
             if up is not None:
                 changes["state"] = "up" if up else "down"
-            ipr.link("set", index=_need(device), **changes)
+            ipr.link("set", index=_require_index(device), **changes)
         case SetPortFlags(device=device, flags=flags):
             ipr.brport(
                 "set",
-                index=_need(device),
+                index=_require_index(device),
                 learning=int(flags.learning),
                 unicast_flood=int(flags.flood),
                 mcast_flood=int(flags.mcast_flood),
@@ -163,10 +163,10 @@ def _apply(ipr: IPRoute, op: LinkOp) -> None:
 
 def _set_bridge_nf(ipr: IPRoute, bridge: str, tables: Iterable[str], on: bool) -> None:
     flags = {f"br_nf_call_{table}": int(on) for table in tables}
-    ipr.link("set", index=_need(bridge), kind="bridge", **flags)
+    ipr.link("set", index=_require_index(bridge), kind="bridge", **flags)
 
 
-def _need(name: str, missing_ok: bool = False) -> int:
+def _require_index(name: str, missing_ok: bool = False) -> int:
     """Returns the index of a device. If there is none, raises OverlayError, or with ``missing_ok`` the error
     ENODEV, which a deletion ignores.
     """

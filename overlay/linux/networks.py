@@ -148,7 +148,8 @@ class Kernel:
         present = change_tap_entries([(op, index) for op in ops if (index := indexes[op.device]) is not None])
         missing = next((op for op in ops if indexes[op.device] is None and not _removes(op)), None)
         refused = self._route.send([_message(op, index) for op, index in present])
-        failures = [(op, code) for at, code in refused if not _tolerable(op := present[at][0], code)]
+        refused_ops = [(present[position][0], code) for position, code in refused]
+        failures = [(op, code) for op, code in refused_ops if not _is_already_gone(op, code)]
         if failures:
             op, code = failures[0]
             more = f" (and {len(failures) - 1} more)" if len(failures) > 1 else ""
@@ -170,7 +171,7 @@ def _removes(op: EntryOp) -> bool:
     return isinstance(op, DelFdbSelf | DelFdbMaster | DelNeighbour)
 
 
-def _tolerable(op: EntryOp, code: int) -> bool:
+def _is_already_gone(op: EntryOp, code: int) -> bool:
     """Returns whether the errno only says that an entry to be removed is gone already."""
     return _removes(op) and code in rtnetlink.GONE
 

@@ -17,7 +17,7 @@ ANCILLARY_BYTES = socket.CMSG_SPACE(_NSID.size)
 """The size of the ancillary data that comes with a message."""
 
 
-def hear_all(sock: socket.socket) -> None:
+def listen_to_all_namespaces(sock: socket.socket) -> None:
     """Lets a netlink socket receive messages from every network namespace that has an ID (nsid) in its own. Raises
     OSError.
     """

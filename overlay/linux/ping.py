@@ -57,9 +57,9 @@ def read_reply(packet: bytes, ident: int) -> int | None:
     head = (packet[0] & 0xF) * 4
     if len(packet) < head + _HEADER.size:
         return None
-    kind, code, _, its, sequence = _HEADER.unpack_from(packet, head)
+    kind, code, _, reply_ident, sequence = _HEADER.unpack_from(packet, head)
     number = int(sequence)
-    return number if (kind, code, its) == (_ECHO_REPLY, 0, ident) else None
+    return number if (kind, code, reply_ident) == (_ECHO_REPLY, 0, ident) else None
 
 
 def ping(addrs: Mapping[str, str], device: str, timeout_s: float) -> dict[str, Echo]:
@@ -95,12 +95,12 @@ def ping_sizes(requests: Collection[Request], device: str, timeout_s: float) -> 
         raise OverlayError(f"cannot send by {device or 'any device'}: {exc.strerror or exc}") from exc
 
 
-def _arrived(beside: list[tuple[int, int, bytes]]) -> float:
+def _arrival_time_s(ancillary: list[tuple[int, int, bytes]]) -> float:
     """Returns the time at which the kernel received a packet, from the packet's ancillary data, or the current
     time if that has no timestamp. This thread may have read the packet much later, after waiting for other
     threads.
     """
-    for level, kind, data in beside:
+    for level, kind, data in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS):
             seconds, nanoseconds = struct.unpack("qq", data[:16])
             return float(seconds + nanoseconds / 1e9)
@@ -126,13 +126,13 @@ def _ask(sock: socket.socket, ident: int, requests: list[Request], timeout_s: fl
             except OSError as exc:
                 refused[request] = exc.strerror or str(exc)
         until = time.monotonic() + timeout_s / _TRIES
-        while len(echoes) < len(requests) and (left := until - time.monotonic()) > 0:
-            if not poller.poll(left * 1000):
+        while len(echoes) < len(requests) and (left_s := until - time.monotonic()) > 0:
+            if not poller.poll(left_s * 1000):
                 break
-            packet, beside, _, (source, _) = sock.recvmsg(2048, 256)
+            packet, ancillary, _, (source, _) = sock.recvmsg(2048, 256)
             answered = read_reply(packet, ident)
             if answered in sent and requests[answered][0] == source:
-                echoes.setdefault(requests[answered], Echo(max(0.0, _arrived(beside) - sent[answered])))
+                echoes.setdefault(requests[answered], Echo(max(0.0, _arrival_time_s(ancillary) - sent[answered])))
         if len(echoes) == len(requests):
             break
-    return {each: echoes.get(each) or Echo(error=refused.get(each, "no answer")) for each in requests}
+    return {request: echoes.get(request) or Echo(error=refused.get(request, "no answer")) for request in requests}

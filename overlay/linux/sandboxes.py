@@ -42,7 +42,7 @@ class Sandboxes:
         )
         try:
             self._socket.bind((0, rtnetlink.RTMGRP_IPV4_IFADDR))
-            nsid.hear_all(self._socket)
+            nsid.listen_to_all_namespaces(self._socket)
         except OSError as exc:
             self.free()
             raise OverlayError(f"cannot hear of containers' addresses: {exc.strerror}") from exc
@@ -71,7 +71,9 @@ class Sandboxes:
             except OSError:
                 continue
             number = nsid.origin(ancillary)
-            for kind, _, _, start, end in rtnetlink.messages(data) if number != nsid.HERE else ():
+            if number == nsid.HERE:
+                continue
+            for kind, _, _, start, end in rtnetlink.messages(data):
                 if kind == rtnetlink.RTM_NEWADDR and (addr := rtnetlink.local_address(data, start, end)):
                     yield addr, number
 
@@ -83,7 +85,7 @@ class Sandboxes:
             with rtnetlink.RouteSocket() as route:
                 # The kernel takes milliseconds to list the mounts of a host with many containers.
                 found = self._search(route, _files_in(self._folder), number) or self._search(
-                    route, _kept(), number
+                    route, _mounted_namespaces(), number
                 )
         except OSError as exc:
             raise OverlayError(f"netlink failed: {exc}") from exc
@@ -118,13 +120,13 @@ def _files_in(folder: str) -> set[str]:
         return set()
 
 
-def _kept() -> set[str]:
+def _mounted_namespaces() -> set[str]:
     """Returns the paths at which network namespaces are mounted."""
     with open(_MOUNTS, "rb") as mounts:
         lines = mounts.read().split(b"\n")
     # "36 35 0:4 net:[4026532281] /run/docker/netns/5f0d1c2b3a49 rw shared:7 - nsfs nsfs rw", see proc(5).
-    fields = (line.split(b" ", 5) for line in lines if b" net:[" in line)
-    return {os.fsdecode(each[4]) for each in fields if len(each) > 4 and each[3].startswith(b"net:[")}
+    rows = (line.split(b" ", 5) for line in lines if b" net:[" in line)
+    return {os.fsdecode(fields[4]) for fields in rows if len(fields) > 4 and fields[3].startswith(b"net:[")}
 
 
 def _number_of(route: rtnetlink.RouteSocket, path: str) -> int:

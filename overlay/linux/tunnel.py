@@ -69,7 +69,10 @@ def device_kind(path: Path, device: str) -> str | None:
     """
     with entered(str(path)), RouteSocket() as route:
         index = index_of(device)
-        return next((kind for kind in ("wireguard", "tun") for at, _, _ in route.links(kind) if at == index), None)
+        for kind in ("wireguard", "tun"):
+            if any(link_index == index for link_index, _, _ in route.links(kind)):
+                return kind
+        return None
 
 
 def create_kernel_device(path: Path, device: str) -> None:
@@ -104,7 +107,8 @@ def set_link(device: str, mtu: int, addrs: Collection[str] | None) -> None:
     with _iproute() as ipr:
         ipr.link("set", index=index, mtu=mtu, state="up")
         for verb, changed in (("del", have - want), ("add", want - have)):
-            for addr, _, length in (each.partition("/") for each in changed):
+            for cidr in changed:
+                addr, _, length = cidr.partition("/")
                 ipr.addr(verb, index=index, address=addr, prefixlen=int(length))
 
 

@@ -25,12 +25,15 @@ def answering(probes: Sequence[RouteProbe], timeout_s: float) -> dict[RouteProbe
         with ExitStack() as sockets:
             rounds = [_Round(probe, sockets) for probe in probes if probe.hosts]
             for _ in range(_TRIES):
-                for each in rounds:
-                    each.send()
+                for probe_round in rounds:
+                    probe_round.send()
                 _read_answers(rounds, time.monotonic() + timeout_s / _TRIES)
     except OSError as exc:
         raise OverlayError(f"cannot probe other hosts by {probes[0].device}: {exc.strerror or exc}") from exc
-    return {each.probe: each.probe.hosts - frozenset(each.waiting.values()) for each in rounds}
+    return {
+        probe_round.probe: probe_round.probe.hosts - frozenset(probe_round.waiting.values())
+        for probe_round in rounds
+    }
 
 
 class _Round:
@@ -68,10 +71,10 @@ def _addressed_to(addr: str) -> tuple[tuple[int, int, int, int], ...]:
 
 
 def _read_answers(rounds: Sequence[_Round], until_s: float) -> None:
-    by_fd = {each.receiver.fileno(): each for each in rounds}
+    by_fd = {probe_round.receiver.fileno(): probe_round for probe_round in rounds}
     poller = select.poll()
     for fd in by_fd:
         poller.register(fd, select.POLLIN)
-    while any(each.waiting for each in rounds) and (left_s := until_s - time.monotonic()) > 0:
+    while any(probe_round.waiting for probe_round in rounds) and (left_s := until_s - time.monotonic()) > 0:
         for fd, _ in poller.poll(left_s * 1000):
             by_fd[fd].receive()

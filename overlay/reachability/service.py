@@ -63,10 +63,10 @@ class Reachability:
         A network whose table an earlier daemon has left is always accepted, as containers may be using it.
         """
         routes = self._routes(network.vni)
-        if routes is None or routes.is_adopted or not await self._needs_routes(network):
+        if routes is None or routes.is_adopted or not await self._is_too_large_for_vxlan(network):
             return
         await self._probe_all()
-        if obstacle := self._obstacle(network, routes):
+        if obstacle := self._why_not_routable(network, routes):
             raise OverlayError(obstacle)
 
     async def check(self) -> tuple[int, list[Finding]]:
@@ -75,11 +75,11 @@ class Reachability:
         """
         await self._probe_all()
         networks = self._networks()
-        found = [
-            Finding("network", FAILED, obstacle, network.name, repaired=False)
-            for network, routes in networks
-            if (obstacle := self._obstacle(network, routes)) and await self._needs_routes(network)
-        ]
+        found = []
+        for network, routes in networks:
+            obstacle = self._why_not_routable(network, routes)
+            if obstacle and await self._is_too_large_for_vxlan(network):
+                found.append(Finding("network", FAILED, obstacle, network.name, repaired=False))
         return len(networks), found
 
     def _networks(self) -> list[tuple[LocalNetwork, NetworkRoutes]]:
@@ -126,7 +126,7 @@ class Reachability:
             changed |= routes.direct != before
         return changed
 
-    async def _needs_routes(self, network: LocalNetwork) -> bool:
+    async def _is_too_large_for_vxlan(self, network: LocalNetwork) -> bool:
         """Returns whether the network's MTU is too large for VXLAN, so that the network works only with direct
         routing.
         """
@@ -135,7 +135,7 @@ class Reachability:
             return False
         return network.mtu > await asyncio.to_thread(self._vxlan_mtu, own.underlay_addr)
 
-    def _obstacle(self, network: LocalNetwork, routes: NetworkRoutes) -> str:
+    def _why_not_routable(self, network: LocalNetwork, routes: NetworkRoutes) -> str:
         """Returns an error message that says why this host cannot route all of a network's packets directly, or an
         empty string if it can. Only hosts with a ready container count, as other hosts may not have the network's
         table yet.

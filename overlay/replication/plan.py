@@ -66,7 +66,7 @@ def desired_path(
         return ReplicationPath()
     addr, mac = replication_addr(indexes[node_id]), mesh_mac(indexes[node_id])
     params, mtu = transport.params(_VNI, underlay), transport.mtu(underlay)
-    reached = transport.peers((nodes[each] for each in indexes), node_id, underlay.addr)
+    reached = transport.peers((nodes[peer] for peer in indexes), node_id, underlay.addr)
     device = MeshDevice(
         link=MeshLink(TunnelDevice(REPLICATION_DEVICE, params, mtu, f"{ALIAS_PREFIX}replication", mac), addr),
         fdb={mesh_mac(indexes[peer]): destination for peer, destination in reached.items()},
@@ -79,9 +79,9 @@ def desired_path(
         MeshRule(_BLACKHOLE_PRIORITY, "blackhole", src=own),
     }
     callers = [
-        f"{replication_addr(indexes[each.peer_id])} . {each.port}"
-        for each in nodes[node_id].replicates
-        if each.peer_id in indexes
+        f"{replication_addr(indexes[replica.peer_id])} . {replica.port}"
+        for replica in nodes[node_id].replicates
+        if replica.peer_id in indexes
     ]
     return ReplicationPath(device, frozenset(rules), _table(addr, callers))
 

@@ -21,7 +21,7 @@ class _Kernel(MeshNetlink):
     its route.
     """
 
-    def bring(self, want: ReplicationPath, transport: Transport) -> None:
+    def reconcile(self, want: ReplicationPath, transport: Transport) -> None:
         """Reads the replication device and its routing from the kernel, and applies the operations that lead to
         ``want``.
         """
@@ -53,7 +53,7 @@ class PathReconciler:
         with netlink(_Kernel) as kernel:
             want = desired_path(nodes, node_id, transport, kernel.underlay(underlay_addr))
             self._table.keep(want.table)
-            kernel.bring(want, transport)
+            kernel.reconcile(want, transport)
         disable_ipv6(REPLICATION_DEVICE)  # the table guards only IPv4
 
     def remove(self) -> None:
@@ -61,5 +61,5 @@ class PathReconciler:
         them.
         """
         with netlink(_Kernel) as kernel:
-            kernel.bring(ReplicationPath(), Encrypted())
+            kernel.reconcile(ReplicationPath(), Encrypted())
         self._table.keep(None)

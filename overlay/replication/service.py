@@ -116,13 +116,13 @@ class ReplicationService:
         if transport is not None and replicates(state):
             addr = self._underlay_addr
             await self._thread.run(lambda: self._reconciler.run(state.nodes, self._node_id, transport, addr))
-            self._note(exists=True)
+            self._set_exists(exists=True)
             await self._thread.run(lambda: trust_device(REPLICATION_DEVICE))
         elif state.synced is not None and (self._exists is not False or self._failure):
             await self._thread.run(self._reconciler.remove)
-            self._note(exists=False)
+            self._set_exists(exists=False)
 
-    def _note(self, *, exists: bool) -> None:
+    def _set_exists(self, *, exists: bool) -> None:
         """Records whether the path exists, and calls ``on_change`` if that has changed."""
         existed, self._exists = bool(self._exists), exists
         if exists != existed:

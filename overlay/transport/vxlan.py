@@ -76,11 +76,11 @@ class Vxlan(msgspec.Struct, frozen=True):
         """Returns the data-path address of each other host by node ID. Hosts whose address is invalid, or of
         another IP version than ``addr``, are left out.
         """
-        return {
-            node.node_id: host
-            for node in nodes
-            if node.node_id != node_id and (host := normal_host(node.underlay_addr, addr)) is not None
-        }
+        peers = {}
+        for node in nodes:
+            if node.node_id != node_id and (host := normal_host(node.underlay_addr, addr)) is not None:
+                peers[node.node_id] = host
+        return peers
 
     def describe(self, node_id: str) -> str:
         """Returns ``vxlan``, whatever the node."""

@@ -19,7 +19,9 @@ def normal_mac(mac: str) -> str | None:
     digits = mac.lower().replace("-", ":").split(":")
     if len(digits) != 6 or not all(re.fullmatch("[0-9a-f]{2}", d) for d in digits):
         return None
-    return None if int(digits[0], 16) & 1 or not any(int(d, 16) for d in digits) else ":".join(digits)
+    is_multicast = int(digits[0], 16) & 1
+    is_all_zeros = not any(int(d, 16) for d in digits)
+    return None if is_multicast or is_all_zeros else ":".join(digits)
 
 
 @functools.lru_cache(maxsize=_CACHED)

@@ -49,7 +49,8 @@ def network_findings(ops: Iterable[NetworkOp], have: KernelNetwork, network: str
     state before them.
     """
     ops = list(ops)
-    found = [_link_finding(op, have.vxlan is not None, any(isinstance(o, CreateVxlan) for o in ops)) for op in ops]
+    recreated = any(isinstance(op, CreateVxlan) for op in ops)
+    found = [_link_finding(op, have.vxlan is not None, recreated) for op in ops]
     found += [_entry_finding(op, have.fdb_self, have.fdb_master, have.neighbours) for op in ops]
     return [Finding(kind, what, text, network) for kind, what, text in _distinct(found)]
 
@@ -90,16 +91,16 @@ def mesh_findings(ops: Iterable[MeshOp], have: KernelMesh) -> list[Finding]:
 
 
 def _distinct(found: Iterable[tuple[str, str, str] | None]) -> Iterator[tuple[str, str, str]]:
-    return iter(dict.fromkeys(each for each in found if each is not None))
+    return iter(dict.fromkeys(finding for finding in found if finding is not None))
 
 
-def _link_finding(op: object, there: bool, recreated: bool) -> tuple[str, str, str] | None:
+def _link_finding(op: object, existed: bool, recreated: bool) -> tuple[str, str, str] | None:
     """Returns (kind, problem, text) for the fault of a device that an operation repairs, or None if the operation
     shows no such fault.
     """
     match op:
         case CreateVxlan(device=device):
-            return "device", WRONG if there else MISSING, device
+            return "device", WRONG if existed else MISSING, device
         case CreateBridge(device=device):
             return "device", MISSING, device
         case DeleteLink(device=device) if not recreated:
@@ -156,20 +157,20 @@ def listing_findings(table: str, wanted: str, seen: str | None) -> list[Finding]
     if seen is None:
         return [Finding("table", MISSING, table)]
     want, have = _lines(wanted), _lines(seen)
-    found = [Finding("table", MISSING, f"{table} {chain}: {line}") for chain, line in _beyond(want, have)]
-    found += [Finding("table", SURPLUS, f"{table} {chain}: {line}") for chain, line in _beyond(have, want)]
+    found = [Finding("table", MISSING, f"{table} {chain}: {line}") for chain, line in _lines_not_in(want, have)]
+    found += [Finding("table", SURPLUS, f"{table} {chain}: {line}") for chain, line in _lines_not_in(have, want)]
     # The same rules in another order have another effect.
     return found[:MAX_LINES] or [Finding("table", WRONG, f"{table}: order of its rules")]
 
 
-def _beyond(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+def _lines_not_in(ours: list[tuple[str, str]], others: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
     """Yields the lines of ``ours`` that ``others`` lacks, counting duplicates."""
     left = Counter(others)
-    for each in ours:
-        if left[each]:
-            left[each] -= 1
+    for line in ours:
+        if left[line]:
+            left[line] -= 1
         else:
-            yield each
+            yield line
 
 
 def _lines(listing: str) -> list[tuple[str, str]]:

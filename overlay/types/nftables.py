@@ -102,7 +102,7 @@ def lists_as_given(content: NftChain | NftSet, lines: str) -> bool:
     """
     if isinstance(content, NftChain) or (shown := _ELEMENTS.search(lines)) is None:
         return False
-    return {each.strip() for each in shown[1].split(",")} == set(_pairs(content, content.elements))
+    return {element.strip() for element in shown[1].split(",")} == set(_pairs(content, content.elements))
 
 
 def rewrite(want: NftTable, present: Iterable[tuple[str, str]] = ()) -> str:

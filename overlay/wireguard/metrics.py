@@ -38,7 +38,7 @@ class TunnelMetrics:
     def report(self, status: DeviceStatus, now_s: float) -> None:
         """Updates the metrics of peers and transferred bytes from the device's status."""
         self._peers.set(len(status.peers))
-        self._connected.set(sum(is_connected(each, now_s) for each in status.peers.values()))
+        self._connected.set(sum(is_connected(peer, now_s) for peer in status.peers.values()))
         last, self._last = self._last or status, status
         for key, peer in status.peers.items():
             before = last.peers.get(key)

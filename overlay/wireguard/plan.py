@@ -35,7 +35,7 @@ def desired_tunnel(nodes: Mapping[str, NodeEntry], node_id: str, underlay_addr: 
     if own is None or not own.mesh_index:
         return None
     peers, relays = {}, relay.relays_among(nodes.values())
-    for node in sorted(nodes.values(), key=lambda each: each.mesh_index):
+    for node in sorted(nodes.values(), key=lambda entry: entry.mesh_index):
         key = node.wireguard_key
         # A device would refuse a malformed key, which must not affect the other peers.
         if node.mesh_index and key != own.wireguard_key and key not in peers and PUBLIC_KEY.fullmatch(key):
@@ -70,7 +70,7 @@ def plan_peers(
         status = have.peers.get(key)
         if status is None:
             known = next((endpoints[ip] for ip in peer.allowed_ips if ip in endpoints), None)
-            moved = all(each.endpoint != peer.endpoint for each in before.values())
+            moved = all(earlier.endpoint != peer.endpoint for earlier in before.values())
             put[key] = peer if moved or known is None else msgspec.structs.replace(peer, endpoint=known)
         elif peer.endpoint not in (None, status.peer.endpoint) and (
             before.get(key, peer).endpoint != peer.endpoint or not is_connected(status, now_s)

@@ -50,7 +50,7 @@ class TunnelReconciler:
             self._device.set_forwarding(want.is_relay)
             peers, self._public_key = want.peers, want.public_key
         elif have.public_key:
-            peers, self._public_key = {key: each.peer for key, each in have.peers.items()}, have.public_key
+            peers, self._public_key = {key: status.peer for key, status in have.peers.items()}, have.public_key
         else:
             peers = self.peers
         private_key = keys.use(self._public_key)

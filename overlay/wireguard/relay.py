@@ -48,7 +48,9 @@ def endpoint_addr(own: NodeEntry, peer: NodeEntry) -> str:
     """
     is_on_same_lan = peer.public_addr == own.public_addr and peer.underlay_addr != own.underlay_addr
     has_own_data_path = bool(peer.advertise_addr)
-    return peer.underlay_addr if is_on_same_lan or has_own_data_path else peer.public_addr or peer.underlay_addr
+    if is_on_same_lan or has_own_data_path:
+        return peer.underlay_addr
+    return peer.public_addr or peer.underlay_addr
 
 
 def probed_peers(own: NodeEntry, peers: Iterable[NodeEntry]) -> list[NodeEntry]:

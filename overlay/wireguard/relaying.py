@@ -94,13 +94,14 @@ class Relaying:
         """
         peers, relays = self._peers(), relays_among(self._nodes.values())
         own = self._nodes[self._node_id].mesh_index if peers else 0
-        detours = {
-            peer.node_id: {r: relayed_addr(r, peer.mesh_index) for r in relays if r not in (own, peer.mesh_index)}
-            for peer in peers
-            if peer.node_id in self._silent or peer.node_id in self.relayed
-        }
+        detours: dict[str, dict[int, str]] = {}  # node ID -> relay's mesh index -> address through that relay
+        for peer in peers:
+            if peer.node_id in self._silent or peer.node_id in self.relayed:
+                usable = [index for index in relays if index not in (own, peer.mesh_index)]
+                detours[peer.node_id] = {index: relayed_addr(index, peer.mesh_index) for index in usable}
         direct = {peer.node_id: tunnel_addr(peer.mesh_index) for peer in peers}
-        answers = await self._probe([*direct.values(), *(a for addrs in detours.values() for a in addrs.values())])
+        detour_addrs = [addr for addrs in detours.values() for addr in addrs.values()]
+        answers = await self._probe([*direct.values(), *detour_addrs])
         self._silent = {node_id for node_id, addr in direct.items() if addr not in answers}
         relayed = {}
         for node_id in self._silent & detours.keys():

@@ -46,7 +46,7 @@ class UapiDevice:
         return DeviceStatus(
             public_key(bytes.fromhex(own["private_key"])) if "private_key" in own else "",
             int(own.get("listen_port", 0)),
-            {base64.b64encode(bytes.fromhex(each["public_key"])).decode(): _status(each) for each in peers},
+            {base64.b64encode(bytes.fromhex(peer["public_key"])).decode(): _status(peer) for peer in peers},
         )
 
     def change(self, change: DeviceChange) -> None:

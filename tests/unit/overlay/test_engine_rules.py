@@ -240,21 +240,21 @@ def test_a_port_without_rules_gets_those_that_the_engine_writes(saved: str) -> N
 @pytest.mark.parametrize(("version", "saved"), [("20.10.24+dfsg1", V20), ("28.5.2", V28)])
 def test_the_basic_rules_equal_those_of_an_engine_without_networks(version: str, saved: str) -> None:
     known = plan.parse(saved)
-    assert rebuild.rudiments(version, known, bridged=True) == {}
-    missing = rebuild.rudiments(version, {}, bridged=False)
+    assert rebuild.missing_essentials(version, known, bridged=True) == {}
+    missing = rebuild.missing_essentials(version, {}, bridged=False)
     done = after({}, plan.restoration(missing, missing, {}))
     for table in ("filter", "nat"):
         for name, rules in known[table].items():
             own = [r for r in rules if "docker0" not in r and "pswb" not in r and "/32" not in r]
             assert done[table].get(name, []) == [r for r in own if not any(o in r for o in OWNERS)], name
     flushed = swept(known, chains_too=False)
-    assert rebuild.rudiments(version, flushed, bridged=True)
-    assert rebuild.rudiments(version, flushed, bridged=False) == {}, "it has made no bridge yet"
+    assert rebuild.missing_essentials(version, flushed, bridged=True)
+    assert rebuild.missing_essentials(version, flushed, bridged=False) == {}, "it has made no bridge yet"
 
 
 def test_the_basic_rules_of_an_engine_without_userland_proxy_are_recognized() -> None:
     unproxied = plan.parse(V20.replace("-A OUTPUT ! -d 127.0.0.0/8 ", "-A OUTPUT "))
-    assert rebuild.rudiments("20.10.24", unproxied, bridged=True) == {}
+    assert rebuild.missing_essentials("20.10.24", unproxied, bridged=True) == {}
 
 
 @pytest.mark.parametrize(

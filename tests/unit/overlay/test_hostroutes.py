@@ -3,14 +3,14 @@
 from ipaddress import IPv4Network
 
 from pyswarm.common.types import HostRoute
-from pyswarm.overlay.hostroutes import to_somebody
+from pyswarm.overlay.hostroutes import specific_routes
 from pyswarm.overlay.mesh.routing import PlainRoute
 
 NAMES = {1: "eth0", 2: "docker0", 3: "pswb4097", 4: "pswin", 5: "tun0", 0: ""}
 
 
 def found(*routes: tuple[str, int, bool]) -> list[HostRoute]:
-    return list(to_somebody((PlainRoute(IPv4Network(dst), *rest) for dst, *rest in routes), NAMES))  # type: ignore[arg-type]
+    return list(specific_routes((PlainRoute(IPv4Network(dst), *rest) for dst, *rest in routes), NAMES))  # type: ignore[arg-type]
 
 
 def test_real_destinations_are_listed_once_with_the_widest_first() -> None:
