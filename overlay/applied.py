@@ -34,12 +34,16 @@ class AppliedState:
         return self._received.asked > before.asked
 
     def names_applied(self, synced: Synced | None) -> None:
-        """Notes that names and virtual IPs have applied the state of this write."""
+        """Records that DNS names and virtual IPs have applied the leader's write ``synced``, and reports the
+        newest write that published ports have applied too.
+        """
         self._names = synced or _NOTHING
         self._report()
 
     def ports_applied(self, synced: Synced | None) -> None:
-        """Notes that published ports and the proxy have applied the state of this write."""
+        """Records that published ports and the proxy have applied the leader's write ``synced``, and reports the
+        newest write that DNS names have applied too.
+        """
         self._ports = synced or _NOTHING
         self._report()
 

@@ -1,4 +1,4 @@
-"""The overlay's error."""
+"""Defines `OverlayError`, which all parts of the overlay raise."""
 
 from typing import ClassVar
 
@@ -6,8 +6,9 @@ from pyswarm.common.errors import PyswarmError
 
 
 class OverlayError(PyswarmError):
-    """The kernel refused a change, or something that the data plane needs is missing. Trying again later may
-    work."""
+    """Raised when the kernel refuses a change, or something that the data plane needs is missing. A later retry
+    may work.
+    """
 
     http_status: ClassVar[int] = 500
     code: ClassVar[str] = "overlay"

@@ -104,8 +104,9 @@ class UpdateOrder:
         self._entries_state = state
 
     def named(self, state: OverlayState) -> bool:
-        """Notes that names and virtual IPs were made from ``state``. Returns whether entries of ended tasks can be
-        removed now."""
+        """Records that DNS names and virtual IPs now reflect ``state``. Returns whether forwarding entries of
+        ended tasks were kept for the old names, and so can be removed now.
+        """
         self._named_state = state
         return self._kept
 

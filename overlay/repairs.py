@@ -29,7 +29,7 @@ class Repairs:
         metrics.check_age.set_function(lambda: clock.monotonic() - self._in_order_at_s)
 
     def add(self, found: Iterable[Finding]) -> None:
-        """Remembers what was repaired just now."""
+        """Remembers these findings as repaired just now, and counts them in the metrics."""
         now_s = self._clock.monotonic()
         for finding in found:
             self._metrics.repaired.labels(finding.kind).inc()

@@ -10,7 +10,7 @@ from pyswarm.overlay.etcd.errors import EtcdRefused
 
 
 class ListedMember(msgspec.Struct, frozen=True):
-    """A member as etcd lists it. ``name`` is empty until it has started for the first time."""
+    """One entry of etcd's list of members. ``name`` is empty until the member has started for the first time."""
 
     member_id: int
     name: str
@@ -101,13 +101,13 @@ class EtcdAdmin:
         await self._client.call(lambda ln, t: ln.maintenance.Alarm(request, timeout=t))
 
     async def enable_auth(self) -> None:
-        """Turns authentication on, if it is not."""
+        """Turns etcd's authentication on. It may be on already."""
         await self._client.call(
             lambda ln, t: ln.auth.AuthEnable(rpc_pb2.AuthEnableRequest(), timeout=t), timeout_s=10
         )
 
     async def users(self) -> frozenset[str]:
-        """Returns all users."""
+        """Returns the names of all etcd users."""
         response = await self._client.call(
             lambda ln, t: ln.auth.UserList(rpc_pb2.AuthUserListRequest(), timeout=t)
         )
@@ -140,7 +140,7 @@ class EtcdAdmin:
                 raise
 
     async def set_roles(self, user: str, roles: Sequence[str]) -> None:
-        """Gives the user exactly these roles."""
+        """Grants and revokes roles so that an etcd user has exactly these."""
         has = await self.user_roles(user)
         for role in sorted(set(roles) - has):
             grant = rpc_pb2.AuthUserGrantRoleRequest(user=user, role=role)

@@ -33,7 +33,9 @@ class KeyValue(msgspec.Struct, frozen=True):
 
 
 class Listing(msgspec.Struct, frozen=True):
-    """All keys of a range at one revision of one etcd cluster."""
+    """The result of listing a prefix in etcd: all its keys with their values, at one revision of one etcd
+    cluster.
+    """
 
     kvs: tuple[KeyValue, ...]
     revision: int
@@ -152,7 +154,9 @@ class EtcdClient:
             await self._links.pop(url).close()
 
     async def set_tls(self, tls: EtcdTLS | None) -> None:
-        """Uses a renewed certificate from now on. Open connections are closed, and watches resume with it."""
+        """Sets new TLS credentials, as after a certificate was renewed. If they differ, open connections are
+        closed, and later calls and watches reconnect with the new credentials.
+        """
         if tls == self._tls:
             return
         self._tls = tls
@@ -250,7 +254,9 @@ class EtcdClient:
     async def txn(
         self, compares: Sequence[Compare], puts: Sequence[tuple[bytes, bytes]], deletes: Sequence[bytes]
     ) -> TxnResult:
-        """Does all puts and deletes at one revision if all ``compares`` hold, and nothing otherwise."""
+        """Runs one etcd transaction: it applies all puts and deletes if all ``compares`` hold, and otherwise
+        changes nothing. Returns whether it was applied.
+        """
         request = rpc_pb2.TxnRequest(
             compare=[_compare(c) for c in compares],
             success=[

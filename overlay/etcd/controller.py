@@ -126,7 +126,7 @@ class EtcdController:
         await self.client.close()
 
     async def set_identity(self, identity: Identity) -> None:
-        """Uses a renewed certificate from now on."""
+        """Makes the etcd client use this node's renewed certificate from now on."""
         await self.client.set_tls(EtcdTLS.of_identity(identity))
 
     async def tick(self, plan: EtcdPlan, managers: EtcdHosts, roles: Mapping[str, str]) -> EtcdStep:

@@ -51,7 +51,7 @@ class History:
 
     @property
     def end(self) -> int:
-        """The position of the next message."""
+        """The position that the next added message will have."""
         return self._dropped + len(self._messages)
 
     def add(self, revision: int, message: bytes) -> None:

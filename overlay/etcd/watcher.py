@@ -78,7 +78,7 @@ class EtcdWatcher:
         self._tasks = TaskGroupOwner("etcd-watcher")
 
     def start(self) -> None:
-        """Starts watching."""
+        """Starts the background tasks that watch etcd and deliver its state."""
         self._tasks.spawn(self._follow(), "follow")
         self._tasks.spawn(self._deliver(), "deliver")
 
@@ -94,7 +94,7 @@ class EtcdWatcher:
         self._tasks.spawn(self._client.set_endpoints(endpoints), "endpoints")
 
     def set_identity(self, identity: Identity) -> None:
-        """Uses a renewed certificate from now on."""
+        """Makes the etcd client reconnect with this node's renewed certificate, in the background."""
         self._tasks.spawn(self._client.set_tls(EtcdTLS.of_identity(identity)), "identity")
 
     async def _follow(self) -> None:

@@ -237,7 +237,9 @@ class Reconciler:
             return [op.device for op in ops]
 
     def _prune_routes(self, devices: Devices, attached: Iterable[LocalNetwork] = ()) -> None:
-        """Removes the routes of networks that have no device here any more, and are not ``attached``."""
+        """Removes the nftables tables of routed networks that are not ``attached`` and no longer have a VXLAN
+        device on this host.
+        """
         vnis = {link.params.vni for link in devices.vxlans.values() if link.alias.startswith(ALIAS_PREFIX)}
         self.routed.prune(vnis | {network.vni for network in attached})
 

@@ -46,7 +46,9 @@ _FOREIGN = (rtnetlink.NDA_PORT, rtnetlink.NDA_VNI, rtnetlink.NDA_IFINDEX)
 
 
 class Devices(msgspec.Struct, frozen=True):
-    """The devices of this host that matter to the overlay, by name."""
+    """A snapshot of this host's bridges and VXLAN devices by name, and of the containers' interfaces that are on
+    no bridge.
+    """
 
     bridges: dict[str, BridgeLink]
     vxlans: dict[str, VxlanLink]

@@ -179,7 +179,7 @@ def text(value: bytes) -> str:
 
 
 def mac_text(value: bytes) -> str:
-    """Returns a MAC as ``02:42:0a:00:00:01``."""
+    """Formats the bytes of a MAC address as text, such as ``02:42:0a:00:00:01``."""
     return value.hex(":")
 
 

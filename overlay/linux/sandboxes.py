@@ -52,7 +52,7 @@ class Sandboxes:
         os.eventfd_write(self._wake, 1)
 
     def free(self) -> None:
-        """Closes the sockets, after ``given`` has ended."""
+        """Closes the netlink socket and the wake-up descriptor. Call it after the generator `given` has ended."""
         self._socket.close()
         os.close(self._wake)
 

@@ -1,1 +1,3 @@
-"""The path between hosts on which DRBD replicates synchronous volumes: docs/design/wireguard.md."""
+"""Maintains the encrypted network path between hosts on which DRBD replicates synchronous volumes. See
+docs/design/wireguard.md.
+"""

@@ -1,4 +1,6 @@
-"""One pass over the path for replication: reads the kernel, plans, and applies the changes. Blocking."""
+"""Reconciles this host's network path for DRBD replication: reads the kernel, plans, and applies the changes.
+Blocking.
+"""
 
 from collections.abc import Mapping
 

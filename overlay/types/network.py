@@ -312,8 +312,11 @@ NetworkOp = LinkOp | EntryOp
 
 
 class ArpRequest(msgspec.Struct, frozen=True):
-    """An ARP request for ``addr``, sent to ``mac`` into ``bridge`` with ``asker``, the MAC of a container of this
-    host, as its sender. The answer arrives at ``port``."""
+    """An ARP request that probes the remote container with ``addr`` and ``mac``.
+
+    It is sent into ``bridge``, with ``asker``, the MAC of a local container, as its sender. The answer arrives at
+    the device ``port``.
+    """
 
     bridge: str
     port: str

@@ -1,4 +1,4 @@
-"""One pass over the tunnel: reads the device, plans, and applies the changes. Runs in a worker thread."""
+"""Reconciles the WireGuard tunnel: reads the device, plans, and applies the changes. Runs in a worker thread."""
 
 import socket
 from typing import NamedTuple

@@ -23,7 +23,9 @@ def relays_among(nodes: Collection[NodeEntry]) -> list[int]:
 
 
 def interface_addrs(own: NodeEntry, relays: Iterable[int]) -> list[str]:
-    """Returns this host's addresses in the relays' subnets, with the prefix length."""
+    """Returns the addresses, with their prefix length, that this host's WireGuard device has for relayed traffic:
+    one in the subnet of each relay.
+    """
     return [f"{relayed_addr(relay, own.mesh_index)}/{_PREFIX_LENGTH}" for relay in relays]
 
 
