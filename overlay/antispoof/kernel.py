@@ -52,8 +52,8 @@ def read_bridges(route: RouteSocket) -> dict[int, Bridge]:
             found[index] = Bridge(
                 name,
                 rtnetlink.mac_text(attrs[rtnetlink.IFLA_ADDRESS]),
-                frozenset(str(each.ip) for each in own),
-                frozenset(str(each.network) for each in own),
+                frozenset(str(interface.ip) for interface in own),
+                frozenset(str(interface.network) for interface in own),
                 learns_unchecked=_learns_from_link_local(attrs),
             )
     return found
@@ -122,9 +122,13 @@ def element_changes(have: Elements, want: Elements) -> bytes:
     """
     messages: list[nftmessages.Message] = []
     for name, types in plan.SETS.items():
-        of = nftmessages.name(name)
-        messages += nftmessages.take_elements(of, (_element(types, each) for each in have[name] - want[name]))
-        messages += nftmessages.put_elements(of, (_element(types, each) for each in want[name] - have[name]))
+        set_name = nftmessages.name(name)
+        messages += nftmessages.take_elements(
+            set_name, (_element(types, element) for element in have[name] - want[name])
+        )
+        messages += nftmessages.put_elements(
+            set_name, (_element(types, element) for element in want[name] - have[name])
+        )
     return nftmessages.packed(plan.TABLE, messages, _NFPROTO_BRIDGE)
 
 
@@ -132,9 +136,9 @@ def lease_change(*, is_held: bool) -> bytes:
     """Returns the netlink batch that renews the lease or, if ``is_held`` is false, ends it. The lease is an
     expiring set element; while it exists, unknown ports are cut off.
     """
-    of = nftmessages.name(plan.LEASE)
+    set_name = nftmessages.name(plan.LEASE)
     held = [nftmessages.element(nftmessages.value(nftmessages.ELEMENT_KEY, _ETHERNET))] if is_held else []
-    messages = [nftmessages.flush_set(of), *nftmessages.put_elements(of, held)]
+    messages = [nftmessages.flush_set(set_name), *nftmessages.put_elements(set_name, held)]
     return nftmessages.packed(plan.TABLE, messages, _NFPROTO_BRIDGE)
 
 

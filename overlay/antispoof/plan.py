@@ -241,7 +241,7 @@ def table(content: Elements, guarded_subnets: Iterable[str]) -> NftTable:
     bridges.
     """
     sets = {
-        name: NftSet("set", f"type {' . '.join(types)}", {_text(types, each): "" for each in content[name]})
+        name: NftSet("set", f"type {' . '.join(types)}", {_text(types, element): "" for element in content[name]})
         for name, types in SETS.items()
     }
     sets["subnets"] = NftSet("set", "type ipv4_addr ; flags interval", dict.fromkeys(guarded_subnets, ""))

@@ -114,12 +114,12 @@ class PortReconciler:
     def _read_host(self, route: RouteSocket) -> None:
         self._read_bridges(route)
         # A port on no bridge stays in the table, as the overlay puts it back.
-        present = [each for each in route.veths() if each.master in self._bridges or not each.master]
-        self._ports = {each.name: self._ports[each.name] for each in present if each.name in self._ports}
-        new = [each for each in present if each.master and each.name not in self._ports]
-        for number in {each.peer_nsid for each in new if each.peer_nsid is not None}:
+        present = [veth for veth in route.veths() if veth.master in self._bridges or not veth.master]
+        self._ports = {veth.name: self._ports[veth.name] for veth in present if veth.name in self._ports}
+        new = [veth for veth in present if veth.master and veth.name not in self._ports]
+        for number in {veth.peer_nsid for veth in new if veth.peer_nsid is not None}:
             self._read(route, number)
-        self._pending = {each.name for each in new if each.peer_nsid is not None} - self._ports.keys()
+        self._pending = {veth.name for veth in new if veth.peer_nsid is not None} - self._ports.keys()
         if not self._has_inherited:
             left = _left_ports()
             modes = ((name, plan.inherited_mode(port, left)) for name, port in self._ports.items())
@@ -195,6 +195,6 @@ def _left_ports() -> dict[str, list[str]] | None:
     """
     with suppress(OverlayError), Nft() as nft:
         sets = [entry["set"] for entry in nft.listing(f"list table {plan.FAMILY} {plan.TABLE}") if "set" in entry]
-        found = {each["name"]: each.get("elem", []) for each in sets}
+        found = {named["name"]: named.get("elem", []) for named in sets}
         return {name: found.get(name, []) for name in (plan.PORTS, plan.CHECKED)}
     return None

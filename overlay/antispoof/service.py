@@ -56,7 +56,11 @@ class BridgeMonitor(KernelNotifications):
 
     def _readable(self) -> None:
         for received in self._received():
-            for report in (None,) if received is None else kernel.link_reports(received[0]):
+            if received is None:  # notifications were lost
+                self._reports = None
+                self._on_change()
+                continue
+            for report in kernel.link_reports(received[0]):
                 if report is None:
                     self._reports = None
                 elif self._reports is not None:
@@ -87,9 +91,9 @@ class AntiSpoofing:
         self._passes = PassLoop("antispoof", self._pass_and_pause, on_failure)
         self._monitor = BridgeMonitor(self._passes.wake)
         self._watcher = AddressWatcher("overlay-antispoof-starts", self._address_added)
-        self._in_doubt = True
+        self._is_compare_due = True
         self._failures = 0  # in a row
-        self._complaint = ""
+        self._last_error = ""
 
     def start(self) -> None:
         """Starts watching bridges and addresses, and requests a first pass, which loads the anti-spoofing
@@ -136,17 +140,17 @@ class AntiSpoofing:
 
     def resync(self) -> None:
         """Requests a pass that compares the anti-spoofing table with the kernel, and repairs it."""
-        self._in_doubt = True
+        self._is_compare_due = True
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
         """Compares the anti-spoofing table with the kernel now, and repairs it. Returns the number of known
         containers, and a finding if the table cannot be loaded.
         """
-        self._in_doubt = True
+        self._is_compare_due = True
         await self._pass()
-        failed = [Finding("table", FAILED, f"{_UNCHECKED}: {self._complaint}", repaired=False)]
-        return len(self._senders), failed if self._complaint else []
+        failed = [Finding("table", FAILED, f"{_UNCHECKED}: {self._last_error}", repaired=False)]
+        return len(self._senders), failed if self._last_error else []
 
     async def _pass_and_pause(self) -> None:
         await self._pass()
@@ -154,14 +158,14 @@ class AntiSpoofing:
 
     async def _pass(self) -> None:
         async with self._passes.turn:
-            compare, self._in_doubt = self._in_doubt, False
+            compare, self._is_compare_due = self._is_compare_due, False
             reports = self._monitor.take_reports()
             try:
                 found = await self._thread.run(lambda: self._reconciler.run(reports, compare=compare))
             except OverlayError as exc:
                 self._failed(str(exc).splitlines()[0])
                 return
-            self._failures, self._complaint = 0, ""
+            self._failures, self._last_error = 0, ""
             self._on_repaired(found)
 
     def _failed(self, reason: str) -> None:
@@ -169,12 +173,12 @@ class AntiSpoofing:
         firewall may just have changed the table. After that, a warning is logged once.
         """
         self._failures += 1
-        self._complaint = f"{reason}; {_NEEDS}"
-        self._in_doubt = True
+        self._last_error = f"{reason}; {_NEEDS}"
+        self._is_compare_due = True
         if self._failures < _FAILURES:
             self._passes.wake()
         elif self._failures == _FAILURES:
-            log.warning(_UNCHECKED, reason=self._complaint)
+            log.warning(_UNCHECKED, reason=self._last_error)
 
     def _known(self) -> Collection[Sender]:
         return self._senders.values()

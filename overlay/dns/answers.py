@@ -101,7 +101,7 @@ class ClusterNames:
         self._endpoints = TermIndex[EndpointKey, EndpointEntry, str](_endpoint_names)
         self._services = TermIndex[str, ServiceEntry, str](_service_names)
         # Caches the results of `_ranked` for the current state, by name and the client's isolated stack.
-        self._meanings: dict[tuple[str, str], dict[_Rank, _Records]] = {}
+        self._cache: dict[tuple[str, str], dict[_Rank, _Records]] = {}
         self._subnets: list[ipaddress.IPv4Network | ipaddress.IPv6Network] = []
         self._network_ids: dict[str, set[str]] = {}  # by network name in lower case
         self._ranks: dict[str, int] = {}  # by network id
@@ -125,27 +125,27 @@ class ClusterNames:
             self._network_ids = {}
             for network in networks:
                 self._network_ids.setdefault(network.name.lower(), set()).add(network.network_id)
-        self._meanings.clear()
+        self._cache.clear()
 
     def _ranked(self, name: str, client_stack: str = "") -> dict[_Rank, _Records]:
         """Returns the records of a name for each rank of its holders, as a client in ``client_stack`` sees
         them.
         """
-        ranked = self._meanings.get((name, client_stack))
+        ranked = self._cache.get((name, client_stack))
         if ranked is None:
             holders = defaultdict[_Rank, tuple[list[ServiceEntry], list[EndpointEntry]]](lambda: ([], []))
             for service in self._services[name]:
                 holders[_rank(service, name, client_stack)][0].append(service)
             for endpoint in self._endpoints[name]:
                 holders[_rank(endpoint, name, client_stack)][1].append(endpoint)
-            ranked = {rank: self._find(name, *each) for rank, each in holders.items()}
+            ranked = {rank: self._find(name, *of_rank) for rank, of_rank in holders.items()}
             if ranked:  # Unknown names are not cached, as there is no limit to their number.
-                self._meanings[name, client_stack] = ranked
+                self._cache[name, client_stack] = ranked
         return ranked
 
     def _find(self, name: str, services: Sequence[ServiceEntry], endpoints: Sequence[EndpointEntry]) -> _Records:
         """Returns the records of ``name``, given the services and endpoints of one rank that hold it."""
-        meaning, containers = _Records(), []
+        records, containers = _Records(), []
         placed = {(service.service_id, place.network_id) for service in services for place in service.networks}
         for endpoint in endpoints:
             service_name = endpoint.service_name.lower()
@@ -153,26 +153,26 @@ class ClusterNames:
                 containers.append(endpoint)
             # The tasks of a service that is gone, or left the network, keep its name until they have ended.
             elif name != service_name or (endpoint.service_id, endpoint.network_id) not in placed:
-                meaning.add(endpoint.network_id, [endpoint.addr] if endpoint.ready else [])
+                records.add(endpoint.network_id, [endpoint.addr] if endpoint.ready else [])
         for service in services:
-            self._add_service(meaning, name, service)
+            self._add_service(records, name, service)
         # A container has its names unless a service has them on that network.
-        meaning.add_containers([endpoint for endpoint in containers if endpoint.network_id not in meaning.addrs])
-        return meaning
+        records.add_containers([endpoint for endpoint in containers if endpoint.network_id not in records.addrs])
+        return records
 
-    def _add_service(self, meaning: _Records, name: str, service: ServiceEntry) -> None:
+    def _add_service(self, records: _Records, name: str, service: ServiceEntry) -> None:
         for place in service.networks:
             aliases = [alias.lower() for alias in place.aliases]
             tasks = self._ready_tasks(service, place.network_id)
             if name in [f"tasks.{alias}" for alias in aliases]:
-                meaning.add(place.network_id, tasks)
+                records.add(place.network_id, tasks)
             if name != service.name.lower() and name not in aliases:
                 continue
-            meaning.add(place.network_id, [place.vip] if place.vip else tasks)
+            records.add(place.network_id, [place.vip] if place.vip else tasks)
             if place.vip:
-                meaning.virtual.add(place.vip)
+                records.virtual.add(place.vip)
                 if not tasks:
-                    meaning.idle.add(place.vip)
+                    records.idle.add(place.vip)
 
     def _ready_tasks(self, service: ServiceEntry, network_id: str) -> list[str]:
         """Returns the addresses of a service's ready tasks on a network."""
@@ -183,7 +183,7 @@ class ClusterNames:
             if endpoint.ready and (endpoint.service_id, endpoint.network_id) == place
         ]
 
-    def _readings(self, labels: Sequence[str]) -> Iterator[tuple[str, set[str] | None]]:
+    def _interpretations(self, labels: Sequence[str]) -> Iterator[tuple[str, set[str] | None]]:
         """Yields each way to interpret a queried name: first the whole name with None, then for each split into
         NAME.NETWORK the NAME with the IDs of the networks of that name. Both parts may contain dots.
         """
@@ -199,8 +199,10 @@ class ClusterNames:
         """Returns whether the answer for this name depends on the client, because it is a reverse lookup or the
         cluster has the name on some network. Other names are the same for every client.
         """
-        meanings = (meaning for name, _ in self._readings(labels) for meaning in self._ranked(name).values())
-        return _is_reverse(labels) or any(meaning.addrs for meaning in meanings)
+        all_records = (
+            records for name, _ in self._interpretations(labels) for records in self._ranked(name).values()
+        )
+        return _is_reverse(labels) or any(records.addrs for records in all_records)
 
     def answer(
         self, labels: Sequence[str], qtype: int, networks: frozenset[str], own_addrs: Collection[str] = ()
@@ -218,27 +220,25 @@ class ClusterNames:
             return None
         stack = self._stack_at(own_addrs, networks)
         # The rank takes precedence over how the name is split, as an alias may be spelled like NAME.NETWORK.
-        candidates = [
-            (rank, meaning, networks if only is None else networks & only)
-            for name, only in self._readings(labels)
-            for rank, meaning in self._ranked(name, stack).items()
-        ]
-        for _, meaning, searched in sorted(candidates, key=lambda candidate: candidate[0]):
-            if (answer := self._addresses(meaning, searched, own_addrs)) is not None:
+        candidates: list[tuple[_Rank, _Records, frozenset[str]]] = []
+        for name, named_networks in self._interpretations(labels):
+            searched = networks if named_networks is None else networks & named_networks
+            for rank, records in self._ranked(name, stack).items():
+                candidates.append((rank, records, searched))
+        for _, records, searched in sorted(candidates, key=lambda candidate: candidate[0]):
+            if (answer := self._addresses(records, searched, own_addrs)) is not None:
                 return answer if qtype in (A, ANY) else Answer()
         return None
 
     def _stack_at(self, addrs: Collection[str], networks: frozenset[str]) -> str:
         """Returns the isolated stack of the container with these addresses; empty if it is in none."""
-        endpoints = (
-            endpoint
-            for addr in addrs
-            for endpoint in self._endpoints[_reverse_name(addr)]
-            if endpoint.addr == addr and endpoint.network_id in networks
-        )
-        return next((endpoint.isolated_stack or "" for endpoint in endpoints), "")
+        for addr in addrs:
+            for endpoint in self._endpoints[_reverse_name(addr)]:
+                if endpoint.addr == addr and endpoint.network_id in networks:
+                    return endpoint.isolated_stack or ""
+        return ""
 
-    def _addresses(self, meaning: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
+    def _addresses(self, records: _Records, networks: frozenset[str], own_addrs: Collection[str]) -> Answer | None:
         """Returns an answer with the name's addresses on the first of these networks that has any, so that no task
         is listed twice. A network with only virtual IPs that lack a ready task comes last.
 
@@ -246,13 +246,13 @@ class ClusterNames:
         empty if the name exists on one of the networks, and None if it does not.
         """
         order = sorted(networks, key=lambda network_id: self._ranks.get(network_id, 0))
-        seen = [meaning.addrs[network_id] for network_id in order if network_id in meaning.addrs]
+        seen = [records.addrs[network_id] for network_id in order if network_id in records.addrs]
         # An update that moves a service to another network gives it a virtual IP there before it has any task
         # there.
-        serving = [addrs for addrs in seen if not meaning.idle.issuperset(addrs)]
+        serving = [addrs for addrs in seen if not records.idle.issuperset(addrs)]
         if found := next(filter(None, serving or seen), None):
-            return Answer(addrs=tuple(found), virtual=not meaning.virtual.isdisjoint(found))
-        own = {endpoint.network_id: endpoint.addr for endpoint in meaning.unlisted if endpoint.addr in own_addrs}
+            return Answer(addrs=tuple(found), virtual=not records.virtual.isdisjoint(found))
+        own = {endpoint.network_id: endpoint.addr for endpoint in records.unlisted if endpoint.addr in own_addrs}
         if addr := next((own[network_id] for network_id in order if network_id in own), ""):
             return Answer(addrs=(addr,))
         return Answer() if seen else None

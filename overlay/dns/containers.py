@@ -112,7 +112,7 @@ class ContainerListeners:
         self._query_thread = KernelThread("overlay-dns-queries")
         self._passes = PassLoop("dns-containers", self._pass, on_failure)
         self._watcher: AddressWatcher | None = None
-        self._complaints: set[str] = set()
+        self._logged_errors: set[str] = set()
         self._is_resync_due = False
 
     async def start(self) -> None:
@@ -183,10 +183,10 @@ class ContainerListeners:
     async def _pass(self) -> None:
         if self._is_resync_due:
             self._is_resync_due = False
-            await self._compare()
+            await self._close_broken_listeners()
             await self._redirect_clients_of_engine()
-        await self._assign()
-        complaints = set()
+        await self._assign_listeners()
+        errors = set()
         for client_id, container in list(self._containers.items()):
             if container.inode and container.inode not in self._listeners:
                 try:
@@ -194,14 +194,14 @@ class ContainerListeners:
                 except (OverlayError, OSError) as exc:
                     is_running = namespace_at(container.path) == container.inode
                     if is_running and self._containers.get(client_id) is container:
-                        complaints.add(str(exc))
-                await self._assign()
-        complaints.add(await self._store())
-        for reason in complaints - self._complaints - {""}:
+                        errors.add(str(exc))
+                await self._assign_listeners()
+        errors.add(await self._store())
+        for reason in errors - self._logged_errors - {""}:
             log.warning("the engine's resolver may answer containers before the swarm's", reason=reason)
-        self._complaints = complaints
+        self._logged_errors = errors
 
-    async def _compare(self) -> None:
+    async def _close_broken_listeners(self) -> None:
         """Looks again for the namespaces that were not found, and closes the listeners whose redirecting table is
         gone, so that the pass opens them again.
         """
@@ -211,7 +211,7 @@ class ContainerListeners:
         listeners = dict(self._listeners)
         if listeners:
             lost = await self._thread.run(
-                lambda: [i for i, each in listeners.items() if not each.redirect.has_table()]
+                lambda: [inode for inode, listener in listeners.items() if not listener.redirect.has_table()]
             )
             for inode in lost:
                 log.warning("a container's DNS queries are redirected again", task=listeners[inode].client_id)
@@ -224,7 +224,7 @@ class ContainerListeners:
                     await self._thread.run(partial(listener.redirect.forget_earlier_flows, to_engine=True))
                     listener.engine_done_s = math.inf
 
-    async def _assign(self) -> None:
+    async def _assign_listeners(self) -> None:
         """Matches the listeners to the containers that run in their namespaces. Closes the listeners that have
         expired or whose container was unregistered, and starts answering on each listener whose container is
         known.

@@ -33,8 +33,8 @@ class OpenQueries:
     share one instance.
     """
 
-    def __init__(self, limit: int = MAX_OPEN, limit_each: int = MAX_OPEN_EACH) -> None:
-        self.limit, self.limit_each = limit, limit_each
+    def __init__(self, limit: int = MAX_OPEN, limit_per_client: int = MAX_OPEN_EACH) -> None:
+        self.limit, self.limit_per_client = limit, limit_per_client
         self.queries: Counter[str] = Counter()
         self.connections = ConnectionLimit(MAX_CONNECTIONS, MAX_CONNECTIONS_EACH)
 
@@ -95,7 +95,7 @@ class QueryHandler:
             return
         source = self.client_id or peer[0]
         reply = self._answer_now(query, source)
-        if reply is None and not self._room(source):
+        if reply is None and not self._has_capacity(source):
             reply = messages.failure(query)
         if reply is not None:
             self._send(transport, reply, peer)
@@ -104,7 +104,7 @@ class QueryHandler:
             task = self._tasks.spawn(self._answer_later(transport, query, source, peer), "query")
             # A callback also runs if the task is cancelled before its first step. That matters, as the counts
             # outlive this handler.
-            task.add_done_callback(lambda _task: _less(self._open, source))
+            task.add_done_callback(lambda _task: _decrement(self._open, source))
 
     async def _answer_later(
         self, transport: asyncio.DatagramTransport, query: DnsQuery, source: str, peer: tuple[str, int]
@@ -124,10 +124,12 @@ class QueryHandler:
             self._metrics.refused.inc()
         if self._connections.admit(writer, source, writer.transport.abort):
             # asyncio's task for this callback has no owner; this one ends with the server.
-            task = self._tasks.spawn(self._converse(reader, writer, source), "connection")
+            task = self._tasks.spawn(self._serve_connection(reader, writer, source), "connection")
             task.add_done_callback(lambda _task: self._connections.release(writer))
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str) -> None:
+    async def _serve_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: str
+    ) -> None:
         """Answers the DNS queries on one TCP connection in turn, until the client closes it or is idle for too
         long.
         """
@@ -178,11 +180,11 @@ class QueryHandler:
             self._metrics.malformed.inc()
         return query
 
-    def _room(self, source: str) -> bool:
+    def _has_capacity(self, source: str) -> bool:
         """Returns whether ``source`` may have one more unanswered query. If not, counts a refusal in the
         metrics.
         """
-        if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_each:
+        if self._open.total() < self._counts.limit and self._open[source] < self._counts.limit_per_client:
             return True
         self._metrics.refused.inc()
         return False
@@ -205,7 +207,7 @@ class _Datagrams(asyncio.DatagramProtocol):
             log.exception("cannot answer a packet", size_bytes=len(data), source=addr[0])
 
 
-def _less(counts: Counter[str], key: str) -> None:
+def _decrement(counts: Counter[str], key: str) -> None:
     counts[key] -= 1
     if counts[key] <= 0:
         del counts[key]

@@ -80,7 +80,7 @@ class Resolver:
         names is updated by the next query.
         """
         self._state = state
-        self._tell()
+        self._notify_waiters()
 
     def set_client(
         self,
@@ -106,7 +106,7 @@ class Resolver:
         if not loaded:
             self._loading.add(client_id)
         self._client_ids.update(dict.fromkeys(_keys(client), client_id))
-        self._tell()
+        self._notify_waiters()
 
     def tables_loaded(self, client_id: str) -> None:
         """Records that a container's table of virtual IPs is loaded, so that answers with virtual IPs are no
@@ -114,7 +114,7 @@ class Resolver:
         """
         if client_id in self._loading:
             self._loading.discard(client_id)
-            self._tell()
+            self._notify_waiters()
 
     def forget_client(self, client_id: str) -> None:
         """Unregisters a container as a DNS client. An address that another container has taken over meanwhile
@@ -122,7 +122,9 @@ class Resolver:
         """
         self._loading.discard(client_id)
         client = self._clients.pop(client_id, None)
-        for key in _keys(client) if client is not None else ():
+        if client is None:
+            return
+        for key in _keys(client):
             if self._client_ids.get(key) == client_id:
                 del self._client_ids[key]
 
@@ -136,7 +138,7 @@ class Resolver:
         return self._write(query, answer)
 
     def _answer(self, query: DnsQuery, source: str) -> Answer | None:
-        names, networks = self._current(), self._scope(source)
+        names, networks = self._current(), self._networks_of(source)
         if names is None or networks is None:
             return None
         client = self._client(source)
@@ -161,8 +163,8 @@ class Resolver:
         needs_state = packet is not None or may_be_ours(query.labels)
         if packet is not None and self._state is None:
             await self._wait(lambda: self._state is not None, needs_state=needs_state)
-        elif self._unsure(query, source):
-            await self._wait(lambda: not self._unsure(query, source), needs_state=needs_state)
+        elif self._must_wait(query, source):
+            await self._wait(lambda: not self._must_wait(query, source), needs_state=needs_state)
         answer = self._answer(query, source)
         if answer is not None:
             return self._write(query, answer)
@@ -209,34 +211,34 @@ class Resolver:
         """
         if self._state is None or query.qtype in _ZONE_TYPES:
             return False
-        networks = [network for each in client.networks if (network := self._state.networks.get(each))]
+        networks = [network for network_id in client.networks if (network := self._state.networks.get(network_id))]
         if not any(network.transport is NetworkTransport.ENCRYPTED for network in networks):
             return False
         # A network may be named like a top-level domain, but none of those has an underscore, as a stack's has.
         endings = tuple(f".{network.name.lower()}" for network in networks if "_" in network.name)
         return may_be_ours(query.labels) or ".".join(query.labels).endswith(endings)
 
-    def _unsure(self, query: DnsQuery, source: str) -> bool:
+    def _must_wait(self, query: DnsQuery, source: str) -> bool:
         """Returns whether the query should wait, because its answer may depend on something that is not known yet:
         the cluster's state, which container asks, or whether that container's virtual IPs work.
         """
         names = self._current()
-        if self._scope(source) is None and any(client.upstreams for client in self._clients.values()):
+        if self._networks_of(source) is None and any(client.upstreams for client in self._clients.values()):
             return True  # it may have name servers of its own
         if names is None:
             return may_be_ours(query.labels)
         if self._is_loading(source):
             answer = self._answer(query, source)
             return answer is not None and answer.virtual
-        return self._scope(source) is None and names.concerns(query.labels)
+        return self._networks_of(source) is None and names.concerns(query.labels)
 
-    async def _wait(self, sure: Callable[[], bool], *, needs_state: bool) -> None:
-        """Waits until ``sure`` returns true, or until the time for holding a query is over."""
+    async def _wait(self, is_ready: Callable[[], bool], *, needs_state: bool) -> None:
+        """Waits until ``is_ready`` returns true, or until the time for holding a query is over."""
         self._metrics.held.inc()
         first_factor = _NEEDS_STATE_FACTOR if needs_state else _FIRST_STATE_FACTOR
         try:
             async with asyncio.timeout(self._hold_s * (first_factor if self._state is None else 1)):
-                while not sure():
+                while not is_ready():
                     await self._changed.wait()
         except TimeoutError:
             return
@@ -253,7 +255,7 @@ class Resolver:
     def _is_loading(self, source: str) -> bool:
         return self._client_ids.get(source, source) in self._loading
 
-    def _scope(self, source: str) -> frozenset[str] | None:
+    def _networks_of(self, source: str) -> frozenset[str] | None:
         """Returns the IDs of the networks of the client ``source``, or None if the client is not known. The host
         itself is on no network.
         """
@@ -261,7 +263,7 @@ class Resolver:
             return client.networks
         return frozenset() if source == self._own_addr else None
 
-    def _tell(self) -> None:
+    def _notify_waiters(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 

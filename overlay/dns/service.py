@@ -61,15 +61,15 @@ class NameService:
         self._server = DnsServer(self._resolver, metrics, addr, port, holder_socket)
         self._tasks = TaskGroupOwner("names", on_failure)
         self._listening = False
-        self._complaint = ""
+        self._last_error = ""
 
     async def start(self) -> None:
         """Starts answering DNS queries in containers and on the host. If the host's address or port is not
         available, keeps retrying in the background.
         """
         await self._containers.start()
-        await self._try()
-        self._tasks.spawn(self._keep(), "keep")
+        await self._try_to_listen()
+        self._tasks.spawn(self._retry_forever(), "keep")
 
     async def stop(self, *, for_good: bool = False) -> None:
         """Stops answering DNS queries. ``for_good`` means that no other daemon will take over, so containers'
@@ -114,27 +114,27 @@ class NameService:
         self._resolver.forget_client(client_id)
         self._containers.forget_client(client_id)
 
-    async def _keep(self) -> None:
+    async def _retry_forever(self) -> None:
         while True:
             await self._clock.sleep(RETRY_S)
             self._containers.resync()
-            await self._try()
+            await self._try_to_listen()
 
-    async def _try(self) -> None:
+    async def _try_to_listen(self) -> None:
         try:
             await self._put_addr()
             if not self._listening:
                 await self._server.start()
                 self._listening = True
         except (OverlayError, OSError) as exc:
-            if str(exc) != self._complaint:
-                self._complaint = str(exc)
+            if str(exc) != self._last_error:
+                self._last_error = str(exc)
                 log.warning(
                     "containers cannot find services by name on this host",
                     addr=f"{self._server.addr}:{self._server.port}",
                     reason=str(exc),
                 )
             return
-        if self._complaint:
-            self._complaint = ""
+        if self._last_error:
+            self._last_error = ""
             log.info("containers find services by name again")

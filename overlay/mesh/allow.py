@@ -48,8 +48,10 @@ def restricted_ports(state: OverlayState, node_id: str) -> frozenset[RestrictedP
             ]
         for port in service.ipv6_only_ports or ():
             of_mesh.append(RestrictedPort(port.protocol, port.published, _ALL_OF_IPV6))
-    own = state.nodes.get(node_id)
-    return frozenset((*of_mesh, *((own and own.restricted) or ())))
+    own_node = state.nodes.get(node_id)
+    if own_node is not None and own_node.restricted:
+        return frozenset((*of_mesh, *own_node.restricted))
+    return frozenset(of_mesh)
 
 
 def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
@@ -58,7 +60,9 @@ def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
     """
     rules: dict[tuple[str, int], set[str]] = {}
     sets: dict[str, NftSet] = {}
-    for port in (each for each in ports if each.allow):
+    for port in ports:
+        if not port.allow:
+            continue
         addr = ip_address(port.host_ip or "::")
         # Each distinct allowlist gets a set with a name of its own, as nftables refuses some changes of
         # overlapping intervals.
@@ -67,12 +71,15 @@ def allow_table(ports: Iterable[RestrictedPort]) -> NftTable | None:
             name = f"v{version}_{digest}"
             sets[name] = NftSet("set", f"type ipv{version}_addr ; flags interval", dict.fromkeys(networks, ""))
             if addr.is_unspecified or addr.version == version:
-                to = "" if addr.is_unspecified else f"{family} daddr {addr} "
-                rules.setdefault((port.protocol, port.port), set()).add(f"{to}{family} saddr != @{name} drop")
+                destination = "" if addr.is_unspecified else f"{family} daddr {addr} "
+                rules.setdefault((port.protocol, port.port), set()).add(
+                    f"{destination}{family} saddr != @{name} drop"
+                )
     if not rules:
         return None
     chains = {
-        f"{proto}_{number}": NftChain((_NOT_FOR_HERE, *sorted(own))) for (proto, number), own in rules.items()
+        f"{proto}_{number}": NftChain((_NOT_FOR_HERE, *sorted(port_rules)))
+        for (proto, number), port_rules in rules.items()
     }
     jumps = {f"{proto} . {number}": f"goto {proto}_{number}" for proto, number in rules}
     sets["ports"] = NftSet("map", "type inet_proto . inet_service : verdict", jumps)
@@ -83,6 +90,6 @@ def _by_family(allow: tuple[str, ...]) -> list[tuple[int, str, list[str]]]:
     """Splits an allowlist into IPv4 and IPv6. Returns, for each family, the IP version, the family's name in
     nftables, and its subnets, merged so that they do not overlap.
     """
-    v4 = collapse_addresses(IPv4Network(each) for each in allow if ":" not in each)
-    v6 = collapse_addresses(IPv6Network(each) for each in allow if ":" in each)
+    v4 = collapse_addresses(IPv4Network(subnet) for subnet in allow if ":" not in subnet)
+    v6 = collapse_addresses(IPv6Network(subnet) for subnet in allow if ":" in subnet)
     return [(4, "ip", [*map(str, v4)]), (6, "ip6", [*map(str, v6)])]

@@ -20,7 +20,7 @@ TABLE = "docker-bridges"
 FORWARD = "filter-FORWARD"
 #: The name prefix of the engine's chain that masquerades the egress traffic of a bridge. The bridge's name
 #: follows.
-_LEAVING = "nat-postrouting-out__"
+_EGRESS_CHAIN_PREFIX = "nat-postrouting-out__"
 #: The comment of each of our rules is this word and a number, which identify the rule and its position.
 _MARK = "pyswarm"
 #: The C library's words for ENOENT, which libnftables prints.
@@ -44,7 +44,8 @@ def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
     with Nft() as nft:
         chain = _listed(nft, f"list chain ip {TABLE} {FORWARD}")
         if chain is not None:
-            commands = plan(chain, (_ALL_RULES if encrypted else RULES) if wanted else ())
+            rules = _ALL_RULES if encrypted else RULES
+            commands = plan(chain, rules if wanted else ())
             if commands:
                 nft.run("\n".join(commands))
             return len(commands), False
@@ -68,20 +69,21 @@ def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]
 def masqueraded() -> frozenset[str]:
     """Returns the bridges whose egress traffic is masqueraded by a rule in the engine's nftables table."""
     with Nft() as nft:
-        return leaving_masqueraded(_listed(nft, f"list table ip {TABLE}") or ())
+        return masqueraded_in_listing(_listed(nft, f"list table ip {TABLE}") or ())
 
 
-def leaving_masqueraded(table: Sequence[Mapping[str, Any]]) -> frozenset[str]:
+def masqueraded_in_listing(table: Sequence[Mapping[str, Any]]) -> frozenset[str]:
     """Returns the bridges whose egress traffic is masqueraded, given a JSON listing of the engine's table.
     Pure.
     """
     rules = [entry["rule"] for entry in table if "rule" in entry]
-    return frozenset(
-        rule["chain"].removeprefix(_LEAVING)
-        for rule in rules
-        if rule["chain"].startswith(_LEAVING)
-        and any("masquerade" in part or "snat" in part for part in rule["expr"])
-    )
+    bridges = set()
+    for rule in rules:
+        if not rule["chain"].startswith(_EGRESS_CHAIN_PREFIX):
+            continue
+        if any("masquerade" in part or "snat" in part for part in rule["expr"]):
+            bridges.add(rule["chain"].removeprefix(_EGRESS_CHAIN_PREFIX))
+    return frozenset(bridges)
 
 
 def _listed(nft: Nft, command: str) -> list[dict[str, Any]] | None:

@@ -22,14 +22,14 @@ from pyswarm.overlay.types.nftables import NftChain, NftSet, NftTable
 #: with which hosts check the tunnel to each other.
 _REPLIES: Final = f"ct direction reply ct mark & {names.ENTRY_MARK:#x} == {names.ENTRY_MARK:#x} accept"
 _PROBES: Final = "icmp type { echo-request, echo-reply } accept"
-_NOT_LED: Final = f"ct mark & {names.ENTRY_MARK:#010x} != {names.ENTRY_MARK:#010x}"
+_NOT_FOR_PUBLISHED_PORT: Final = f"ct mark & {names.ENTRY_MARK:#010x} != {names.ENTRY_MARK:#010x}"
 #: Sends packets that leave a network's bridge to the chain that drops them, unless they are for a published port.
 #: Frames within one network are exempt: they pass this hook too for a moment, after the engine has created a
 #: bridge.
 OUT_OF_NETWORKS: Final = 'iifname "pswb*" iifname . oifname != @within jump leave'
 #: From an internal network, neither published ports nor anything of the host can be reached, except its resolver.
 #: Containers that are on another network as well reach them by the egress bridge.
-_LEAVE: Final = NftChain((f"{_NOT_LED} drop", "ct direction original iifname @internal drop"))
+_LEAVE: Final = NftChain((f"{_NOT_FOR_PUBLISHED_PORT} drop", "ct direction original iifname @internal drop"))
 TO_THE_HOST: Final = 'iifname "pswb*" ct state new iifname @internal jump names_only'
 _NAMES: Final = f"meta l4proto {{ tcp, udp }} th dport {RESOLVER_PORT}"
 _NAMES_ONLY: Final = NftChain((f"ip daddr {RESOLVER_ADDR} {_NAMES} accept", "drop"))
@@ -73,12 +73,14 @@ def guard_table(
     arrives = f"iifname {names.matching(devices)}"
     probes = (f"ip saddr {names.ADDRS[device]} {_PROBES}" for device in devices)
     frames = transport.guard_rules(here, (names.VNI, *sorted(attached)), (names.VNI, *networks))
-    through = [*frames.forward, *([f"{arrives} drop"] if closed else [])]
-    through += [
+    forward_rules = [*frames.forward]
+    if closed:
+        forward_rules.append(f"{arrives} drop")
+    forward_rules += [
         # A host forwards into a network of the cluster only what comes for a published port. The engine's own
         # rules accept any packet whose source address is in that network, which a container on the egress bridge
         # can forge. Packets from the mesh are checked in the mesh's own table.
-        f'iifname != "pswb*" iifname != {names.matching(devices)} oifname "pswb*" {_NOT_LED} drop',
+        f'iifname != "pswb*" iifname != {names.matching(devices)} oifname "pswb*" {_NOT_FOR_PUBLISHED_PORT} drop',
         OUT_OF_NETWORKS,
         THROUGH_EGRESS_BRIDGE,
         *([_AS_ROUTED] if routed else []),
@@ -94,7 +96,7 @@ def guard_table(
                 (*frames.input, f"{arrives} jump from_mesh", TO_THE_HOST), "filter hook input priority -11"
             ),
             "from_mesh": NftChain((_REPLIES, *probes, "drop")),
-            "pass": NftChain(tuple(through), "filter hook forward priority -11"),
+            "pass": NftChain(tuple(forward_rules), "filter hook forward priority -11"),
             **frames.chains,
             "leave": _LEAVE,
             "names_only": _NAMES_ONLY,

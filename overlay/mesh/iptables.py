@@ -38,7 +38,7 @@ RULES = (
 _ALL_RULES = (*RULES, f"-i {ENCRYPTED_DEVICE} -j ACCEPT", f"-o {ENCRYPTED_DEVICE} -j ACCEPT")
 _END = f"-A {CHAIN} -j RETURN"
 #: Matches the engine's rule that masquerades the egress traffic of a bridge, and captures the bridge's name.
-_LEAVING = re.compile(r"-A POSTROUTING .*! -o (\S+) -j MASQUERADE")
+_MASQUERADE_RULE = re.compile(r"-A POSTROUTING .*! -o (\S+) -j MASQUERADE")
 _PROGRAM = "iptables"
 #: How often a transaction is tried, as a firewall may be changing the rules at the same time.
 _ATTEMPTS = 5
@@ -101,6 +101,8 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
     """
     if not wanted and shutil.which(_PROGRAM) is None:
         return 0, False
+    rules = _ALL_RULES if encrypted else RULES
+    ours = rules if wanted else ()
     damaged = False
     for _ in range(_ATTEMPTS):
         listing, entrance = _listed("-S", CHAIN), _listed("-S", ENTRANCE)
@@ -109,12 +111,11 @@ def keep_user_chain(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool
         if wanted and not listing:
             # The chain was removed from outside, and the engine makes it only when it starts or makes a network.
             commands = listing = [f"-N {CHAIN}", _END]
-        ours = (_ALL_RULES if encrypted else RULES) if wanted else ()
         commands = [*commands, *plan_user_chain(listing, ours), *plan_entrance(entrance, ours)]
         if not commands:
             return 0, damaged
         batch = "\n".join(("*filter", *commands, "COMMIT", ""))
-        done = _run(f"{_PROGRAM}-restore", "--noflush", given=batch)
+        done = _run(f"{_PROGRAM}-restore", "--noflush", stdin=batch)
         if not done.returncode:
             return len(commands), damaged
     raise OverlayError(f"iptables refused '{'; '.join(commands)}': {done.stderr.strip()[:200]}")
@@ -142,7 +143,7 @@ def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
 def restore_rules(batch: str, program: str = _PROGRAM) -> None:
     """Runs ``iptables-restore`` with ``batch``, keeping the present rules. Blocking. Raises OverlayError; then
     nothing was changed in the table in question."""
-    done = _run(f"{program}-restore", "--noflush", given=batch)
+    done = _run(f"{program}-restore", "--noflush", stdin=batch)
     if done.returncode:
         raise OverlayError(f"{program} refused the rules: {done.stderr.strip()[:200]}")
 
@@ -160,7 +161,7 @@ def leaving_masqueraded(listing: Sequence[str]) -> frozenset[str]:
     """Returns the bridges whose egress traffic is masqueraded, given the chain POSTROUTING as ``iptables -S``
     prints it. Pure.
     """
-    return frozenset(found[1] for line in listing if (found := _LEAVING.fullmatch(line)))
+    return frozenset(found[1] for line in listing if (found := _MASQUERADE_RULE.fullmatch(line)))
 
 
 def _listed(*arguments: str) -> list[str]:
@@ -176,12 +177,12 @@ def _listed(*arguments: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-def _run(program: str, *arguments: str, given: str = "") -> "subprocess.CompletedProcess[str]":
+def _run(program: str, *arguments: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":
     wait_for_lock = () if program.endswith("-save") else ("-w", "5")
     try:
         return subprocess.run(
             [program, *wait_for_lock, *arguments],
-            input=given,
+            input=stdin,
             capture_output=True,
             encoding="utf-8",
             errors="surrogateescape",  # comments in the host's own rules may have any bytes

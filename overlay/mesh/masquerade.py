@@ -21,12 +21,12 @@ class Masquerade:
 
     def __init__(self) -> None:
         self._table = TableReconciler(names.MASQUERADE_TABLE)
-        self._lacking: frozenset[str] | None = None  # None: not known
+        self._bridges_without_rule: frozenset[str] | None = None  # None: not known
 
     @property
-    def stands_in(self) -> bool:
+    def is_active(self) -> bool:
         """Whether our table replaces a missing masquerade rule of the engine, as of the last `check`."""
-        return bool(self._lacking)
+        return bool(self._bridges_without_rule)
 
     def check(self, bridges: Iterable[str]) -> list[Finding]:
         """Finds the egress ``bridges`` that lack the engine's masquerade rule, and adds, updates or removes our
@@ -35,10 +35,13 @@ class Masquerade:
         Returns a finding for each rule of the engine that has disappeared since the last call. Raises
         OverlayError.
         """
-        before, lacking = self._lacking, frozenset(bridges) - iptables.masqueraded() - enginetable.masqueraded()
-        self._lacking = None
+        before, lacking = (
+            self._bridges_without_rule,
+            frozenset(bridges) - iptables.masqueraded() - enginetable.masqueraded(),
+        )
+        self._bridges_without_rule = None
         self._table.keep(stand_in(lacking) if lacking else None)
-        self._lacking = lacking
+        self._bridges_without_rule = lacking
         lost = lacking - before if before is not None else ()
         return [
             Finding("rule", MISSING, f"the engine's, by which containers on {name} leave the host")
@@ -47,7 +50,7 @@ class Masquerade:
 
     def remove(self) -> int:
         """Removes our masquerade table. Returns 1 if the table existed, and 0 otherwise."""
-        self._lacking = None
+        self._bridges_without_rule = None
         return self._table.keep(None)
 
 

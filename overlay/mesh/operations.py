@@ -43,17 +43,19 @@ def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[
     """
     before: list[MeshOp] = [DelPolicy(policy) for policy in sorted(have.policies - want.policies)]
     last: list[MeshOp] = []
-    fresh = set()
+    recreated = set()
     for name, wanted, held in zip(names.DEVICES, (want, want.encrypted), (have, have.encrypted), strict=True):
         first, removals = plan_device(name, wanted, held, transport)
         before += first
         last += removals
         if any(isinstance(op, CreateVxlan) for op in first):
-            fresh.add(name)
+            recreated.add(name)
     # A device that is recreated loses its routes and settings.
-    new_routes, old_routes = _plan_routes(want.routes, frozenset(r for r in have.routes if r.device not in fresh))
+    new_routes, old_routes = _plan_routes(
+        want.routes, frozenset(r for r in have.routes if r.device not in recreated)
+    )
     before += new_routes
-    before += _plan_settings(want, {key: value for key, value in have.settings.items() if key[0] not in fresh})
+    before += _plan_settings(want, {key: value for key, value in have.settings.items() if key[0] not in recreated})
     rules = Counter(have.rules)
     before += [PutRule(rule) for rule in sorted(want.rules - rules.keys(), key=lambda r: -r.priority)]
     after: list[MeshOp] = [PutPolicy(policy) for policy in sorted(want.policies - have.policies)]
@@ -61,11 +63,11 @@ def plan_mesh(want: Mesh, have: KernelMesh, transport: Transport) -> tuple[list[
     return before, [*after, *old_routes, *last]
 
 
-def only_tasks_differ(one: Mesh, other: Mesh) -> bool:
+def only_tasks_differ(first: Mesh, second: Mesh) -> bool:
     """Returns whether two desired states differ at most in routes, the mesh's table, published ports and proxy
     routes. Then they have the same hosts and networks, and `plan_tasks` can compute the change.
     """
-    return _without_tasks(one) == _without_tasks(other)
+    return _without_tasks(first) == _without_tasks(second)
 
 
 def _without_tasks(mesh: Mesh) -> Mesh:
@@ -106,7 +108,10 @@ def plan_device(
     create, finish = transport.plan_device(link.device, have.link)
     if create:
         have = MeshDeviceState()
-    before: list[MeshOp] = [*create, *([] if link.addr in have.addrs else [PutAddr(name, link.addr)]), *finish]
+    before: list[MeshOp] = [*create]
+    if link.addr not in have.addrs:
+        before.append(PutAddr(name, link.addr))
+    before += finish
     before += [PutFdbSelf(name, mac, dst) for mac, dst in want.fdb.items() if have.fdb.get(mac) != dst]
     before += [
         PutNeighbour(name, addr, mac) for addr, mac in want.neighbours.items() if have.neighbours.get(addr) != mac
@@ -118,7 +123,7 @@ def plan_device(
 
 
 def _devices(want: Mesh) -> set[str]:
-    return {each.link.device.name for each in (want, want.encrypted) if each.link is not None}
+    return {link.device.name for link in (want.link, want.encrypted.link) if link is not None}
 
 
 def _plan_settings(want: Mesh, have: Mapping[tuple[str, str], str]) -> list[MeshOp]:

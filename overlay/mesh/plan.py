@@ -16,7 +16,7 @@ The rules:
   them, so that the hosts agree.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from functools import lru_cache
 from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple
@@ -52,6 +52,7 @@ from pyswarm.overlay.types.network import (
     TunnelDevice,
     Underlay,
 )
+from pyswarm.overlay.types.proxy import ProxyRoute
 
 _ANYWHERE = "0.0.0.0"  # noqa: S104 - a destination, not an address to listen on
 
@@ -79,6 +80,25 @@ class MeshHost(msgspec.Struct, frozen=True):
     has_timeouts: bool = False
 
 
+class _Holder(NamedTuple):
+    """The task that has a certain overlay address, and the published ports that are forwarded to it. The ports
+    have the target ports on which this task listens.
+    """
+
+    task: EndpointEntry
+    ports: tuple[PublishedPort, ...]
+
+
+class _ForwardedTasks(NamedTuple):
+    """The tasks to which this host's published ports or proxy forward, keyed by their overlay addresses."""
+
+    holders: dict[str, _Holder]
+    #: Each local task's address on the egress bridge, which is empty if its container does not run.
+    local: dict[str, str]
+    #: For each task on another host, the device that reaches the task and that host's mesh index.
+    remote: dict[str, tuple[str, int]]
+
+
 def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
     """Returns the desired state of the routing mesh on this host.
 
@@ -89,7 +109,7 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
     advertised = [node.advertise_addr for node in state.nodes.values() if node.advertise_addr]
     networks = {n.vni: n.internal is True for n in sorted(state.networks.values(), key=lambda n: n.vni)}
     # A host connects to published ports from either address, but sends frames from its data path only.
-    mesh = _published(state, here, _valid_hosts([*data_path_addrs, *advertised]))
+    mesh = _mesh_without_guard(state, here, _valid_hosts([*data_path_addrs, *advertised]))
     guard = guard_table(
         members=_valid_hosts(data_path_addrs),
         here=here.underlay,
@@ -98,7 +118,9 @@ def desired_mesh(state: OverlayState, here: MeshHost) -> Mesh:
         transport=here.transport,
         closed=mesh.table is None,
         devices=names.DEVICES if mesh.encrypted.link else (names.DEVICE,),
-        routed=_disjoint([n.subnet for n in state.networks.values() if n.transport is NetworkTransport.ROUTED]),
+        routed=_merged_subnets(
+            [n.subnet for n in state.networks.values() if n.transport is NetworkTransport.ROUTED]
+        ),
     )
     return msgspec.structs.replace(mesh, guard=guard)
 
@@ -108,76 +130,151 @@ def _valid_hosts(addrs: Iterable[str]) -> list[str]:
     return sorted({host for addr in addrs if (host := normal_host(addr, "")) is not None})
 
 
-def _published(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
+def _mesh_without_guard(state: OverlayState, here: MeshHost, members: list[str]) -> Mesh:
     """Returns the desired mesh except for the guard: devices, routing rules, routes, XFRM policies, the mesh's
     nftables table and the proxy's routes. ``members`` are the addresses of the cluster's hosts.
     """
-    node_id = here.node_id
     services = {s.service_id: s for s in state.services.values() if s.uses_mesh and s.mesh_network_id}
     transports = _transports(state, here)
     peers = {device: _peers(state, here, transport) for device, transport in transports.items()}
-    between = _between_hosts(state, here, transports, peers)
+    base = _between_hosts(state, here, transports, peers)
+
     proxied = [service for service in services.values() if service.domains]
     # The tasks of a removed service still finish their requests.
-    has_proxy = bool(proxied) or any(each.http_port for each in state.endpoints.values())
+    has_proxy = bool(proxied) or any(endpoint.http_port for endpoint in state.endpoints.values())
     # With encryption, the proxy's rules stay after the last domain is gone, as its connections may last longer.
     if has_proxy or names.ENCRYPTED_DEVICE in transports:
-        between = msgspec.structs.replace(between, rules=PROXY_RULES)
-    secret = _encrypted_tasks(state, node_id)
-    secret_here = [e for e in state.endpoints.values() if e.node_id == node_id and e.endpoint_id in secret]
-    if not (services or has_proxy or secret_here):
-        return between if any(peers.values()) else Mesh()
-    indexes = {device: {node: index for index, (node, _) in on.items()} for device, on in peers.items()}
+        base = msgspec.structs.replace(base, rules=PROXY_RULES)
 
-    def device_of(task: EndpointEntry) -> str:
-        return names.ENCRYPTED_DEVICE if task.endpoint_id in secret else names.DEVICE
+    encrypted_task_ids = _encrypted_task_ids(state, here.node_id)
+    local_encrypted_tasks = _local_endpoints(state, here.node_id, encrypted_task_ids)
+    if not (services or has_proxy or local_encrypted_tasks):
+        return base if any(peers.values()) else Mesh()
 
-    holders = _holders(
-        state, services, lambda e: e.node_id == node_id or e.node_id in indexes.get(device_of(e), ())
-    )
-    local = {
-        addr: here.egress_addrs.get(task.endpoint_id, "")
-        for addr, (task, _) in holders.items()
-        if task.node_id == node_id
-    }
-    publications = _publications(services, holders, local)
-    targets = {(addr, p.protocol, p.target) for addr in local for p in holders[addr].ports}
-    targets |= {(addr, "tcp", port) for addr in local for port in holders[addr].task.http_ports}
+    tasks = _forwarded_tasks(state, here, services, peers, encrypted_task_ids)
+    publications = _publications(services, tasks.holders, tasks.local)
     encryption = None
-    if secret or names.ENCRYPTED_DEVICE in transports:
-        addrs = {addr for addr, (task, _) in holders.items() if task.endpoint_id in secret}
-        addrs |= {way for task in secret_here if (way := here.egress_addrs.get(task.endpoint_id))}
-        encryption = Encryption((here.encrypted or here.transport).mtu(here.underlay), sorted(addrs))
+    if encrypted_task_ids or names.ENCRYPTED_DEVICE in transports:
+        encryption = _encryption(here, tasks, encrypted_task_ids, local_encrypted_tasks)
     table = mesh_table(
         publications=publications,
-        origins={names.mesh_mac(index): names.origin_mark(index) for on in peers.values() for index in on},
+        origins=_origin_marks(peers),
         members=members,
-        inside=_disjoint([*(n.subnet for n in state.networks.values()), *here.egress_subnets]),
-        targets=sorted(targets),
-        egress_addrs={addr: way for addr, way in sorted(local.items()) if way},
+        inside=_merged_subnets([*(n.subnet for n in state.networks.values()), *here.egress_subnets]),
+        targets=_local_targets(tasks),
+        egress_addrs={addr: egress_addr for addr, egress_addr in sorted(tasks.local.items()) if egress_addr},
         mtu=here.transport.mtu(here.underlay),
         encryption=encryption,
         has_timeouts=here.has_timeouts,
     )
-    remote = {
-        addr: (device_of(task), indexes[device_of(task)][task.node_id])
-        for addr, (task, _) in holders.items()
-        if task.node_id != node_id
-    }
-    rules = _rules(peers.get(names.DEVICE, ())) if transports else frozenset()
-    if encryption is not None:
-        rules |= _encryption_rules(peers.get(names.ENCRYPTED_DEVICE, ()), only=names.DEVICE not in transports)
-    own_addrs = {each.link.device.name: each.link.addr for each in (between, between.encrypted) if each.link}
-    sources = {addr: own_addrs[device] for addr, (device, _) in remote.items()}
     return msgspec.structs.replace(
-        between,
-        rules=between.rules | rules,
-        routes=between.routes | _routes(peers, remote),
-        policies=_policies(state, secret_here, here.egress_subnets),
+        base,
+        rules=base.rules | _routing_rules(peers, has_encryption=encryption is not None),
+        routes=base.routes | _routes(peers, tasks.remote),
+        policies=_policies(state, local_encrypted_tasks, here.egress_subnets),
         table=table,
         publications=publications,
-        proxy_routes=proxy_routes(proxied, {addr: task for addr, (task, _) in holders.items()}, local, sources),
+        proxy_routes=_routes_for_proxy(proxied, tasks, base),
     )
+
+
+def _local_endpoints(state: OverlayState, node_id: str, task_ids: Set[str]) -> list[EndpointEntry]:
+    """Returns the endpoints of the tasks among ``task_ids`` that run on the host ``node_id``."""
+    return [
+        endpoint
+        for endpoint in state.endpoints.values()
+        if endpoint.node_id == node_id and endpoint.endpoint_id in task_ids
+    ]
+
+
+def _forwarded_tasks(
+    state: OverlayState,
+    here: MeshHost,
+    services: Mapping[str, ServiceEntry],
+    peers: Mapping[str, _Peers],
+    encrypted_task_ids: Set[str],
+) -> _ForwardedTasks:
+    """Returns the tasks to which published ports or the proxy forward, and how this host reaches each of them. A
+    task on another host is left out if the mesh device that it needs does not reach that host.
+    """
+    mesh_indexes: dict[str, dict[str, int]] = {}  # by device, and then by node ID
+    for device, hosts in peers.items():
+        mesh_indexes[device] = {node_id: index for index, (node_id, _) in hosts.items()}
+
+    def device_of(task: EndpointEntry) -> str:
+        return names.ENCRYPTED_DEVICE if task.endpoint_id in encrypted_task_ids else names.DEVICE
+
+    def is_reachable(task: EndpointEntry) -> bool:
+        return task.node_id == here.node_id or task.node_id in mesh_indexes.get(device_of(task), ())
+
+    holders = _holders(state, services, is_reachable)
+    local: dict[str, str] = {}
+    remote: dict[str, tuple[str, int]] = {}
+    for addr, (task, _) in holders.items():
+        if task.node_id == here.node_id:
+            local[addr] = here.egress_addrs.get(task.endpoint_id, "")
+        else:
+            device = device_of(task)
+            remote[addr] = device, mesh_indexes[device][task.node_id]
+    return _ForwardedTasks(holders, local, remote)
+
+
+def _local_targets(tasks: _ForwardedTasks) -> list[tuple[str, str, int]]:
+    """Returns the address, protocol and port of everything that other hosts may reach on this host through the
+    mesh: the target ports of published ports, and the HTTP ports that their proxies use.
+    """
+    targets: set[tuple[str, str, int]] = set()
+    for addr in tasks.local:
+        task, ports = tasks.holders[addr]
+        targets.update((addr, port.protocol, port.target) for port in ports)
+        targets.update((addr, "tcp", http_port) for http_port in task.http_ports)
+    return sorted(targets)
+
+
+def _encryption(
+    here: MeshHost,
+    tasks: _ForwardedTasks,
+    encrypted_task_ids: Set[str],
+    local_encrypted_tasks: Iterable[EndpointEntry],
+) -> Encryption:
+    """Returns what the mesh's nftables table needs for encryption: the MTU of the encrypted device, and the
+    addresses of encrypted tasks, whose packets must not arrive on the unencrypted device.
+    """
+    addrs = {addr for addr, (task, _) in tasks.holders.items() if task.endpoint_id in encrypted_task_ids}
+    for task in local_encrypted_tasks:
+        if egress_addr := here.egress_addrs.get(task.endpoint_id):
+            addrs.add(egress_addr)
+    transport = here.encrypted or here.transport
+    return Encryption(transport.mtu(here.underlay), sorted(addrs))
+
+
+def _origin_marks(peers: Mapping[str, _Peers]) -> dict[str, int]:
+    """Returns the mark for connections that come from each other host, by that host's MAC address in the mesh."""
+    return {names.mesh_mac(index): names.origin_mark(index) for hosts in peers.values() for index in hosts}
+
+
+def _routing_rules(peers: Mapping[str, _Peers], *, has_encryption: bool) -> frozenset[MeshRule]:
+    """Returns all routing rules for the mesh's marks, including those for encryption if ``has_encryption``.
+    ``peers`` has an entry for each mesh device of this host.
+    """
+    rules: frozenset[MeshRule] = frozenset()
+    if peers:
+        rules = _mark_rules(peers.get(names.DEVICE, ()))
+    if has_encryption:
+        rules |= _encryption_rules(peers.get(names.ENCRYPTED_DEVICE, ()), is_only_device=names.DEVICE not in peers)
+    return rules
+
+
+def _routes_for_proxy(
+    services: Iterable[ServiceEntry], tasks: _ForwardedTasks, mesh: Mesh
+) -> tuple[ProxyRoute, ...]:
+    """Returns the HTTPS proxy's routes to the tasks of ``services``. The proxy connects to a task on another host
+    from this host's address on the device of ``mesh`` that reaches the task.
+    """
+    own_addrs = {link.device.name: link.addr for link in (mesh.link, mesh.encrypted.link) if link is not None}
+    source_addrs = {addr: own_addrs[device] for addr, (device, _) in tasks.remote.items()}
+    endpoints = {addr: holder.task for addr, holder in tasks.holders.items()}
+    return proxy_routes(services, endpoints, tasks.local, source_addrs)
 
 
 def _is_swarm_encrypted(state: OverlayState, node_id: str) -> bool:
@@ -198,7 +295,7 @@ def _transports(state: OverlayState, here: MeshHost) -> dict[str, Transport]:
     return found
 
 
-def _encrypted_tasks(state: OverlayState, node_id: str) -> set[str]:
+def _encrypted_task_ids(state: OverlayState, node_id: str) -> set[str]:
     """Returns the ids of the containers that are on an encrypted network, or in an encrypted swarm."""
     everything = _is_swarm_encrypted(state, node_id)
     networks = {n.network_id for n in state.networks.values() if n.transport is NetworkTransport.ENCRYPTED}
@@ -214,7 +311,7 @@ def _policies(
     egress bridges. Returns none if no endpoint is on a known network.
     """
     subnets = {state.networks[e.network_id].subnet for e in endpoints if e.network_id in state.networks}
-    blocked = _disjoint([*subnets, *egress_subnets]) if subnets else []
+    blocked = _merged_subnets([*subnets, *egress_subnets]) if subnets else []
     return frozenset(BlockPolicy(subnet, outbound) for subnet in blocked for outbound in (False, True))
 
 
@@ -227,15 +324,17 @@ def _between_hosts(
     devices = dict.fromkeys(names.DEVICES, MeshDevice())
     routes = []
     for name, transport in transports.items():
-        own = state.nodes[here.node_id].mesh_index
+        own_index = state.nodes[here.node_id].mesh_index
         params, mtu = transport.params(names.VNI, here.underlay), transport.mtu(here.underlay)
-        addr = names.mesh_addr(own, name)
+        addr = names.mesh_addr(own_index, name)
         devices[name] = MeshDevice(
-            link=MeshLink(TunnelDevice(name, params, mtu, names.ALIAS, names.mesh_mac(own)), addr),
+            link=MeshLink(TunnelDevice(name, params, mtu, names.ALIAS, names.mesh_mac(own_index)), addr),
             fdb={names.mesh_mac(index): host for index, (_, host) in peers[name].items()},
             neighbours={names.mesh_addr(index, name): names.mesh_mac(index) for index in peers[name]},
         )
-        routes += [MeshRoute(names.MAIN_TABLE, there, src=addr, device=name) for there in devices[name].neighbours]
+        routes += [
+            MeshRoute(names.MAIN_TABLE, peer_addr, src=addr, device=name) for peer_addr in devices[name].neighbours
+        ]
     clear, encrypted = devices.values()
     return Mesh(clear.link, clear.fdb, clear.neighbours, encrypted, routes=frozenset(routes))
 
@@ -249,18 +348,20 @@ def probe_addrs(state: OverlayState, node_id: str) -> dict[str, str]:
     """Returns the address at which each other host is probed through `probe_device`, by node ID. The address is
     empty if the other host or this host has no mesh index.
     """
-    own = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
+    own_index = state.nodes[node_id].mesh_index if node_id in state.nodes else 0
     device = probe_device(state, node_id)
-    return {
-        node.node_id: names.mesh_addr(node.mesh_index, device)
-        if own and 1 <= node.mesh_index <= MAX_MESH_INDEX
-        else ""
-        for node in state.nodes.values()
-        if node.node_id != node_id
-    }
+    addrs = {}
+    for node in state.nodes.values():
+        if node.node_id == node_id:
+            continue
+        if own_index and 1 <= node.mesh_index <= MAX_MESH_INDEX:
+            addrs[node.node_id] = names.mesh_addr(node.mesh_index, device)
+        else:
+            addrs[node.node_id] = ""
+    return addrs
 
 
-def _disjoint(subnets: Iterable[str]) -> list[str]:
+def _merged_subnets(subnets: Iterable[str]) -> list[str]:
     """Returns the IPv4 subnets among ``subnets``, sorted and merged so that they do not overlap, as nftables
     requires.
     """
@@ -283,15 +384,6 @@ def _peers(state: OverlayState, here: MeshHost, transport: Transport) -> _Peers:
     return peers
 
 
-class _Holder(NamedTuple):
-    """The task that has a certain overlay address, and the published ports that are forwarded to it. The ports
-    have the target ports on which this task listens.
-    """
-
-    task: EndpointEntry
-    ports: tuple[PublishedPort, ...]
-
-
 def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> tuple[PublishedPort, ...]:
     """Returns the published ports that are forwarded to a task at this endpoint.
 
@@ -302,20 +394,22 @@ def _ports_of(endpoint: EndpointEntry, services: Mapping[str, ServiceEntry]) -> 
     service = services.get(endpoint.service_id)
     if service is None or endpoint.ports is msgspec.UNSET:
         return ()
-    return _as_made(service.ports, endpoint.ports)
+    return _servable_ports(service.ports, endpoint.ports)
 
 
 @lru_cache(maxsize=1 << 10)  # Most tasks of a service have the same ports.
-def _as_made(now: tuple[PublishedPort, ...], made: tuple[PublishedPort, ...]) -> tuple[PublishedPort, ...]:
+def _servable_ports(
+    current_ports: tuple[PublishedPort, ...], task_ports: tuple[PublishedPort, ...]
+) -> tuple[PublishedPort, ...]:
     """Returns the currently published ports of a service that one of its tasks can serve, given the ports that the
     task was created with.
 
     A port that the task was created with keeps its old target port. A newly published port is included only if the
     task is known to listen on its target port.
     """
-    known = {(port.protocol, port.published): port for port in made}
-    listening = {(port.protocol, port.target) for port in made}
-    served = (known.get((port.protocol, port.published), port) for port in now)
+    known = {(port.protocol, port.published): port for port in task_ports}
+    listening = {(port.protocol, port.target) for port in task_ports}
+    served = (known.get((port.protocol, port.published), port) for port in current_ports)
     return tuple(port for port in served if (port.protocol, port.target) in listening)
 
 
@@ -372,7 +466,7 @@ def _publications(
     return tuple(found[key] for key in sorted(found))
 
 
-def _rules(peers: Iterable[int]) -> frozenset[MeshRule]:
+def _mark_rules(peers: Iterable[int]) -> frozenset[MeshRule]:
     """Returns the routing rules that route packets by their mark, given the mesh indexes of the other hosts.
 
     Packets that arrive on the mesh's device skip these rules. Packets for a task use the table of routes to tasks,
@@ -400,15 +494,16 @@ def _rules(peers: Iterable[int]) -> frozenset[MeshRule]:
     )
 
 
-def _encryption_rules(peers: Iterable[int], *, only: bool) -> frozenset[MeshRule]:
+def _encryption_rules(peers: Iterable[int], *, is_only_device: bool) -> frozenset[MeshRule]:
     """Returns the additional routing rules of a host with encryption, given the mesh indexes of the hosts on the
     encrypted device.
 
     A packet whose encrypted route is missing is dropped, as the next route would send it unencrypted. If the
-    encrypted device is the ``only`` device, it also carries the replies of connections that began before the swarm
-    was encrypted.
+    encrypted device is the only device, it also carries the replies of connections that began before the swarm was
+    encrypted.
     """
-    end, bit = names.END_PRIORITY, 0 if only else names.ENCRYPTED_MARK
+    end = names.END_PRIORITY
+    bit = 0 if is_only_device else names.ENCRYPTED_MARK
     back = (
         MeshRule(
             names.ENCRYPTED_ORIGIN_PRIORITY,
@@ -439,12 +534,15 @@ def _routes(peers: Mapping[str, _Peers], remote: Mapping[str, tuple[str, int]]) 
     blackholes stop packets to and from an encrypted task that have lost their mark.
     """
     # Each host's address is computed once, as there are many more tasks than hosts.
-    vias = {(device, index): names.mesh_addr(index, device) for device, on in peers.items() for index in on}
+    vias = {(device, index): names.mesh_addr(index, device) for device, hosts in peers.items() for index in hosts}
     back = (
         MeshRoute(names.origin_table(index, device), _ANYWHERE, via=via, device=device)
         for (device, index), via in vias.items()
     )
-    tasks = (MeshRoute(names.TASKS_TABLE, addr, via=vias[way], device=way[0]) for addr, way in remote.items())
+    tasks = (
+        MeshRoute(names.TASKS_TABLE, addr, via=vias[device, index], device=device)
+        for addr, (device, index) in remote.items()
+    )
     blackholes = (
         MeshRoute(names.BLACKHOLE_TABLE, addr, device="")
         for addr, (device, _) in remote.items()

@@ -28,7 +28,7 @@ PROXY_RULES: Final = frozenset(
 )
 
 
-class _Reached(NamedTuple):
+class _ReachableTask(NamedTuple):
     """A task that the proxy can reach. ``ports`` has the task's port for each domain that specifies a port of its
     own.
     """
@@ -50,41 +50,46 @@ def proxy_routes(
     the egress bridge, which is empty if its container does not run. ``source_addrs`` has, for each task on another
     host, the address from which the proxy connects.
     """
-    reached: dict[str, list[_Reached]] = {}
+    reached: dict[str, list[_ReachableTask]] = {}
     for addr, task in tasks.items():
-        if task.http_port and (to := egress_addrs.get(addr, addr)):
+        if task.http_port and (connect_addr := egress_addrs.get(addr, addr)):
             target = task.domain_target or DomainTarget()
             source = source_addrs.get(addr, "")
-            server = ProxyServer(task.endpoint_id, to, task.http_port, source, task.ready, is_h2c=target.is_h2c)
-            reached.setdefault(task.service_id, []).append(_Reached(server, target.ports))
-    routes = [
-        route
-        for service in sorted(services, key=lambda service: service.service_id)
-        for route in _routes(
-            service, sorted(reached.pop(service.service_id, []), key=lambda each: each.server.task_id)
-        )
-    ]
+            server = ProxyServer(
+                task.endpoint_id, connect_addr, task.http_port, source, task.ready, is_h2c=target.is_h2c
+            )
+            reached.setdefault(task.service_id, []).append(_ReachableTask(server, target.ports))
+    routes: list[ProxyRoute] = []
+    for service in sorted(services, key=lambda service: service.service_id):
+        service_tasks = reached.pop(service.service_id, [])
+        routes.extend(_routes(service, sorted(service_tasks, key=lambda task: task.server.task_id)))
     # The proxy would cut off the requests of a task that is in no route.
-    for service_id, left in sorted(reached.items()):
-        servers = sorted((replace(each.server, ready=False) for each in left), key=lambda each: each.task_id)
+    for service_id, remaining_tasks in sorted(reached.items()):
+        servers = [replace(task.server, ready=False) for task in remaining_tasks]
+        servers.sort(key=lambda server: server.task_id)
         routes.append(ProxyRoute(service_id, service_id, (), tuple(servers), scaled_to_zero=True))
     return tuple(routes)
 
 
-def _routes(service: ServiceEntry, tasks: list[_Reached]) -> Iterator[ProxyRoute]:
+def _prefer_local(servers: list[ProxyServer]) -> list[ProxyServer]:
+    """Returns the servers with those on other hosts marked as not ready, if a local server is ready. Otherwise
+    returns them unchanged.
+    """
+    if not any(server.ready and not server.source_addr for server in servers):
+        return servers
+    return [replace(server, ready=False) if server.source_addr else server for server in servers]
+
+
+def _routes(service: ServiceEntry, tasks: list[_ReachableTask]) -> Iterator[ProxyRoute]:
     """Yields the proxy's routes for one service: one for the domains on its default port, one for each domain with
     a port of its own, and one for the domains that redirect.
     """
     domains, options = service.domains or (), service.domain_options or DomainOptions()
     servers = [task.server for task in tasks]
     # A sticky client must reach its task through any host.
-    if (
-        service.prefer_local
-        and not options.sticky
-        and any(each.ready and not each.source_addr for each in servers)
-    ):
-        servers = [replace(server, ready=False) if server.source_addr else server for server in servers]
-    whole = ProxyRoute(
+    if service.prefer_local and not options.sticky:
+        servers = _prefer_local(servers)
+    service_route = ProxyRoute(
         service.service_id,
         service.name,
         domains,
@@ -95,12 +100,16 @@ def _routes(service: ServiceEntry, tasks: list[_Reached]) -> Iterator[ProxyRoute
     # During an update, tasks differ in which domains have a port.
     with_port = set((service.domain_target or DomainTarget()).ports).union(*(task.ports for task in tasks))
     served = [domain for domain in domains if domain.name not in options.redirects]
-    if rest := tuple(domain for domain in served if str(domain) not in with_port):
-        yield replace(whole, domains=rest)
-    for domain in (each for each in served if str(each) in with_port):
+    if default_port_domains := tuple(domain for domain in served if str(domain) not in with_port):
+        yield replace(service_route, domains=default_port_domains)
+    for domain in served:
+        if str(domain) not in with_port:
+            continue
         ports = (task.ports.get(str(domain), task.server.port) for task in tasks)
-        own = tuple(replace(server, port=port) for server, port in zip(servers, ports, strict=True))
-        yield replace(whole, service_id=f"{service.service_id}/{domain}", domains=(domain,), servers=own)
+        domain_servers = tuple(replace(server, port=port) for server, port in zip(servers, ports, strict=True))
+        yield replace(
+            service_route, service_id=f"{service.service_id}/{domain}", domains=(domain,), servers=domain_servers
+        )
     if options.redirects:
         names = tuple(map(Domain, options.redirects))
         yield ProxyRoute(f"{service.service_id}/", service.name, names, redirect=domains[0].name)

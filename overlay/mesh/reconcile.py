@@ -112,14 +112,14 @@ class MeshReconciler:
         # unpublished.
         kept = {(port.protocol, port.port) for port in wanted}
         ending = {port for port in known if (port.protocol, port.port) not in kept}
-        repaired = self._restrict(wanted | ending, compare=compare)
+        repaired = self._apply_allowlists(wanted | ending, compare=compare)
         outcome = self._run(state, egress_addrs, guarded, compare=compare)
-        self._restrict(wanted, compare=False)
+        self._apply_allowlists(wanted, compare=False)
         outcome.repairs += bool(repaired)
         outcome.repaired += repaired
         return outcome
 
-    def _restrict(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
+    def _apply_allowlists(self, ports: frozenset[RestrictedPort], *, compare: bool) -> list[Finding]:
         """Applies the allowlists of ``ports`` to their nftables table. Returns the changes by other programs that
         this has repaired.
         """
@@ -138,7 +138,11 @@ class MeshReconciler:
         """
         if self._adopted is None:
             self._adopted = _applied_egress_addrs()
-        known = {e.endpoint_id: way for e in state.endpoints.values() if (way := self._adopted.get(e.addr))}
+        known = {
+            e.endpoint_id: egress_addr
+            for e in state.endpoints.values()
+            if (egress_addr := self._adopted.get(e.addr))
+        }
         seen = self._inspect(compare=compare)
         transports = self._transports()
         here = MeshHost(
@@ -152,16 +156,16 @@ class MeshReconciler:
             has_timeouts=_has_timeouts(),
         )
         want = desired_mesh(state, here)
-        followed = None if compare else self._follow(want)
+        incremental = None if compare else self._apply_task_changes(want)
         try:
-            outcome = followed or self._bring(want)
+            outcome = incremental or self._reconcile_all(want)
         except OverlayError:
             if want.encrypted.link is not None and index_of(names.ENCRYPTED_DEVICE) is None:
                 # The guard and the unencrypted tasks must not depend on the encrypted tunnel.
-                self._bring(desired_mesh(state, msgspec.structs.replace(here, encrypted=None)))
+                self._reconcile_all(desired_mesh(state, msgspec.structs.replace(here, encrypted=None)))
             raise
         # A new cluster state does not change the engine's rules.
-        if self._masquerade.stands_in or (followed is None and (compare or self._guard.damage)):
+        if self._masquerade.is_active or (incremental is None and (compare or self._guard.damage)):
             lost = self._masquerade.check(seen.egress)
             outcome.repairs += len(lost)
             outcome.repaired += lost
@@ -182,9 +186,9 @@ class MeshReconciler:
         was anything to remove.
         """
         self.restricted = None
-        return self._bring(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
+        return self._reconcile_all(Mesh()).operations + self._masquerade.remove() + self._allow.keep(None) > 0
 
-    def _follow(self, want: Mesh) -> MeshOutcome | None:
+    def _apply_task_changes(self, want: Mesh) -> MeshOutcome | None:
         """Applies only the difference between the last applied state and ``want``. This avoids the comparison with
         the kernel, whose time grows with the number of tasks.
 
@@ -208,15 +212,15 @@ class MeshReconciler:
         self._applied = known
         return None
 
-    def _bring(self, want: Mesh) -> MeshOutcome:
+    def _reconcile_all(self, want: Mesh) -> MeshOutcome:
         """Reads the whole mesh from the kernel, compares it with ``want``, and applies the differences."""
         known = self._applied
         outcome = MeshOutcome()
         self._applied = None
         # Without the mesh's table, the guard refuses packets from the mesh. So it is closed before the table is
         # removed, and opened after it is there.
-        closing = want.table is None
-        changed = self._guard.keep(want.guard) if closing else 0
+        has_no_table = want.table is None
+        changed = self._guard.keep(want.guard) if has_no_table else 0
         with netlink(MeshNetlink) as kernel:
             have = kernel.read_state()
             before, after = plan_mesh(want, have, self._transports().clear)
@@ -224,23 +228,25 @@ class MeshReconciler:
             self.flows.expect(targets_of(want, kernel.addresses()))
             changed += self._table.keep(want.table)
             self.flows.changed(in_doubt=known is None or bool(self._table.damage))
-            if not closing:
+            if not has_no_table:
                 changed += self._guard.keep(want.guard)
             # Without published ports, now and before, the engine's chains need no check.
-            idle = closing and known is not None and known.table is None
-            chain, chain_damaged = (
-                (0, False) if idle else let_pass(not closing, encrypted=want.encrypted.link is not None)
-            )
+            idle = has_no_table and known is not None and known.table is None
+            engine_changes, engine_rules_damaged = 0, False
+            if not idle:
+                engine_changes, engine_rules_damaged = let_pass(
+                    not has_no_table, encrypted=want.encrypted.link is not None
+                )
             after, applied = self._remove_unused(kernel, want, after)
             self._indexes = kernel.indexes()
-        outcome.operations = len(before) + len(after) + changed + chain
+        outcome.operations = len(before) + len(after) + changed + engine_changes
         outcome.repairs = sum(bool(table.damage) for table in (self._guard, self._table))
         outcome.repaired = [*self._guard.damage, *self._table.damage]
         # If the desired state has changed, repairs cannot be told from new entries.
         if known == want:
             repairs = [op for op in (*before, *after) if not _is_of_new_bridge(op)]
-            outcome.repairs += int(chain_damaged) + len(repairs)
-            chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if chain_damaged else []
+            outcome.repairs += int(engine_rules_damaged) + len(repairs)
+            chains = [Finding("rule", MISSING, f"in iptables' chain {CHAIN}")] if engine_rules_damaged else []
             outcome.repaired += [*mesh_findings(repairs, have), *chains]
         outcome.compared = _size(want)
         self._applied = applied
@@ -271,12 +277,13 @@ class MeshReconciler:
 
     def watched(self) -> dict[int, Entries]:
         """Returns the FDB and neighbour entries that each device of the mesh should have, by interface index."""
-        devices = () if self._applied is None else (self._applied, self._applied.encrypted)
-        return {
-            index: Entries(each.fdb, each.neighbours)
-            for each in devices
-            if each.link is not None and (index := self._indexes.get(each.link.device.name))
-        }
+        if self._applied is None:
+            return {}
+        entries = {}
+        for device in (self._applied, self._applied.encrypted):
+            if device.link is not None and (index := self._indexes.get(device.link.device.name)):
+                entries[index] = Entries(device.fdb, device.neighbours)
+        return entries
 
 
 @cache
@@ -301,7 +308,7 @@ def _applied_egress_addrs() -> dict[str, str]:
     with Nft() as nft, contextlib.suppress(OverlayError):
         listed = nft.listing(f"list map ip {names.NFT_TABLE} ways_in")
         pairs = [pair for entry in listed if "map" in entry for pair in entry["map"].get("elem", ())]
-        return {str(addr): str(way) for addr, way in pairs}
+        return {str(addr): str(egress_addr) for addr, egress_addr in pairs}
     return {}
 
 
@@ -315,7 +322,7 @@ def _is_of_new_bridge(op: MeshOp) -> bool:
 def _size(mesh: Mesh) -> int:
     """Returns the number of rules, routes, policies, device entries and set elements in a mesh."""
     tables = [table for table in (mesh.table, mesh.guard) if table is not None]
-    held = sum(len(chain.rules) for table in tables for chain in table.chains.values())
-    held += sum(len(named.elements) for table in tables for named in table.sets.values())
-    held += sum(len(device.fdb) + len(device.neighbours) for device in (mesh, mesh.encrypted))
-    return len(mesh.policies) + len(mesh.rules) + len(mesh.routes) + held
+    count = sum(len(chain.rules) for table in tables for chain in table.chains.values())
+    count += sum(len(named.elements) for table in tables for named in table.sets.values())
+    count += sum(len(device.fdb) + len(device.neighbours) for device in (mesh, mesh.encrypted))
+    return len(mesh.policies) + len(mesh.rules) + len(mesh.routes) + count

@@ -93,7 +93,7 @@ def mesh_table(
         "published": NftSet(
             "map",
             "type inet_proto . inet_service : verdict",
-            {f"{p.protocol} . {p.published}": f"goto {_chain(p)}" for p in served},
+            {f"{p.protocol} . {p.published}": f"goto {_chain_name(p)}" for p in served},
         ),
         "idle": _set("type inet_proto . inet_service", (f"{p.protocol} . {p.published}" for p in idle)),
         "targets": _set(
@@ -110,8 +110,8 @@ def mesh_table(
         "inside": _set("type ipv4_addr ; flags interval", inside),
         "ways_in": NftSet("map", "type ipv4_addr : ipv4_addr", egress_addrs),
     }
-    choices = _choices(served)
-    chains = {_chain(p): NftChain(_to_ready_tasks(p, choices)) for p in served}
+    choices = _task_maps(served)
+    chains = {_chain_name(p): NftChain(_to_ready_tasks(p, choices)) for p in served}
     chains |= _fixed_chains(mtu, names.DEVICES if encryption else (names.DEVICE,))
     if encryption is not None:
         sets["encrypted"] = _set("type ipv4_addr", encryption.addrs)
@@ -129,11 +129,11 @@ def _set(kind: str, elements: Iterable[str]) -> NftSet:
     return NftSet("set", kind, dict.fromkeys(elements, ""))
 
 
-def _chain(publication: Publication) -> str:
+def _chain_name(publication: Publication) -> str:
     return f"{publication.protocol}_{publication.published}"
 
 
-def _choices(publications: Iterable[Publication]) -> dict[str, NftSet]:
+def _task_maps(publications: Iterable[Publication]) -> dict[str, NftSet]:
     """Returns, by name, the nftables maps from which a new connection to a published port draws its task. That
     takes one lookup for any number of tasks.
 
@@ -143,13 +143,15 @@ def _choices(publications: Iterable[Publication]) -> dict[str, NftSet]:
     found = {}
     for p in publications:
         ready = p.ready
-        found[_chain(p) + _TASKS] = _choice(p.protocol, (f"{b.egress_addr or b.addr} . {b.port}" for b in ready))
+        found[_chain_name(p) + _TASKS] = _task_map(
+            p.protocol, (f"{b.egress_addr or b.addr} . {b.port}" for b in ready)
+        )
         if any(b.egress_addr for b in ready):
-            found[_chain(p) + _INSIDE] = _choice(p.protocol, (f"{b.addr} . {b.port}" for b in ready))
+            found[_chain_name(p) + _INSIDE] = _task_map(p.protocol, (f"{b.addr} . {b.port}" for b in ready))
     return found
 
 
-def _choice(protocol: str, targets: Iterable[str]) -> NftSet:
+def _task_map(protocol: str, targets: Iterable[str]) -> NftSet:
     """Returns an nftables map that numbers ``targets`` from 0. Each target is a task's ``address . port``."""
     numbers = {f"{_PROTOCOL_NUMBERS[protocol]} . {number}": target for number, target in enumerate(targets)}
     # The modulus here only declares the key's type. The rule that draws the number has the real count of tasks.
@@ -176,13 +178,13 @@ def _to_ready_tasks(publication: Publication, choices: Mapping[str, NftSet]) -> 
         count = len(choices[choice].elements)
         return [f"{protocol} dnat to {_DRAW} {numbers} map @{choice}" for numbers in (count, 1)]
 
-    chain = _chain(publication)
+    chain = _chain_name(publication)
     inside = to_one_of(chain + _INSIDE) if chain + _INSIDE in choices else []
     from_inside = [f'iifname "{bridge}" {rule}' for bridge in names.EGRESS_BRIDGES for rule in inside]
     return (mark, *from_inside, *to_one_of(chain + _TASKS))
 
 
-def _clamp(mtu: int) -> str:
+def _clamp_mss(mtu: int) -> str:
     """Returns the nftables statement that clamps a TCP connection's MSS to fit ``mtu``. Neither end of a
     connection knows the largest packet that fits between the hosts.
     """
@@ -211,13 +213,13 @@ def _encryption_rules(mtu: int) -> dict[str, tuple[tuple[str, ...], tuple[str, .
             (
                 f"iifname {encrypted} ct direction original ct mark set ct mark | {names.ENCRYPTED_MARK:#x}"
                 " meta mark set ct mark",
-                f"iifname {encrypted} {_OPENING} {_clamp(mtu)}",
+                f"iifname {encrypted} {_OPENING} {_clamp_mss(mtu)}",
             ),
         ),
         "clear": (
             (),
             (
-                f"oifname {encrypted} {_OPENING} {_clamp(mtu)}",
+                f"oifname {encrypted} {_OPENING} {_clamp_mss(mtu)}",
                 f"oifname {encrypted} meta mark set meta mark & {_KEEP & ~names.ENCRYPTED_MARK:#x}",
             ),
         ),
@@ -254,7 +256,7 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
                 f"{arrives} meta mark set ct mark",
                 f"{other} ct direction reply {_ORIGINATED} meta mark set ct mark",
                 f"ct direction original {_ENTERED} meta mark set ct mark",
-                f"ct direction reply {_ENTERED} {_OPENING} {_clamp(mtu)}",
+                f"ct direction reply {_ENTERED} {_OPENING} {_clamp_mss(mtu)}",
             ),
             # This chain runs after the DNAT, which sets the connection's mark.
             "filter hook prerouting priority -99",
@@ -306,7 +308,7 @@ def _fixed_chains(mtu: int, devices: Sequence[str]) -> dict[str, NftChain]:
         ),
         "clear": NftChain(
             (
-                f"{_OPENING} ct direction original {_ENTERED} {_clamp(mtu)}",
+                f"{_OPENING} ct direction original {_ENTERED} {_clamp_mss(mtu)}",
                 # The VXLAN packet would inherit the mark, and be routed into the tunnel again.
                 f"{leaves} meta mark set meta mark & {_KEEP:#x}",
             ),

@@ -61,8 +61,8 @@ class MeshService:
             return None
         addrs, guarded = dict(self._egress_addrs), frozenset(self._guarded)
         self.last = await self._in_thread(lambda: reconciler.run(state, addrs, guarded, compare=compare))
-        there = {endpoint_id for _, endpoint_id in state.endpoints}
-        for client_id in [c for c, addr in self._egress_addrs.items() if not addr and c not in there]:
+        endpoint_ids = {endpoint_id for _, endpoint_id in state.endpoints}
+        for client_id in [c for c, addr in self._egress_addrs.items() if not addr and c not in endpoint_ids]:
             del self._egress_addrs[client_id]
         return self.last
 

@@ -64,14 +64,15 @@ def targets_of(mesh: Mesh, here: Collection[str] = ()) -> FlowTargets:
     TCP connections to a task that still runs may finish. UDP flows have no end, so a client that keeps its source
     port is forwarded to another task as soon as its own task is no longer ready.
     """
+    published: set[_Target] = set()
+    for publication in mesh.publications:
+        backends = publication.backends if publication.protocol == "tcp" else publication.ready
+        for backend in backends:
+            for addr in (backend.addr, backend.egress_addr):
+                if addr:
+                    published.add((_PROTOCOLS[publication.protocol], publication.published, addr, backend.port))
     return FlowTargets(
-        published=frozenset(
-            (_PROTOCOLS[p.protocol], p.published, addr, backend.port)
-            for p in mesh.publications
-            for backend in (p.backends if p.protocol == "tcp" else p.ready)
-            for addr in (backend.addr, backend.egress_addr)
-            if addr
-        ),
+        published=frozenset(published),
         proxied=frozenset((IPPROTO_TCP, s.port, s.addr, s.port) for r in mesh.proxy_routes for s in r.servers),
         egress_addrs=mesh.table.sets["ways_in"].elements if mesh.table is not None else {},
         udp_ports=frozenset(p.published for p in mesh.publications if p.protocol == "udp" and p.ready),
@@ -89,25 +90,31 @@ def scopes(before: FlowTargets, after: FlowTargets, *, in_doubt: bool = False) -
     found = {FlowScope(names.ENTRY_MARK)} if in_doubt else set()
     lost = before.published - after.published
     found |= {FlowScope(names.ENTRY_MARK, protocol, addr) for protocol, _, addr, _ in lost}
-    if after.udp_ports if in_doubt else after.udp_ports - before.udp_ports:
+    newly_forwarded = after.udp_ports if in_doubt else after.udp_ports - before.udp_ports
+    if newly_forwarded:
         found.add(FlowScope(0, IPPROTO_UDP))
-    gone = (way for addr, way in before.egress_addrs.items() if after.egress_addrs.get(addr) != way)
-    return found | {FlowScope(names.ORIGIN_MARK, None, way) for way in gone}
+    gone = (
+        egress_addr
+        for addr, egress_addr in before.egress_addrs.items()
+        if after.egress_addrs.get(addr) != egress_addr
+    )
+    return found | {FlowScope(names.ORIGIN_MARK, None, egress_addr) for egress_addr in gone}
 
 
 def merged(wanted: Collection[FlowScope]) -> list[FlowScope]:
     """Returns a short list of search scopes that together cover all ``wanted`` scopes. UDP scopes come first, as
     their clients still send to a task that is about to stop.
     """
-    addrs: dict[FlowScope, list[FlowScope]] = {}
+    by_wide_scope: dict[FlowScope, list[FlowScope]] = {}
     for scope in wanted:
         wide = FlowScope(scope.mark) if FlowScope(scope.mark) in wanted else FlowScope(scope.mark, scope.protocol)
-        addrs.setdefault(wide, []).append(scope)
-    found = [
-        scope
-        for wide, narrow in addrs.items()
-        for scope in ([wide] if wide in narrow or len(narrow) > MAX_ADDRS else narrow)
-    ]
+        by_wide_scope.setdefault(wide, []).append(scope)
+    found: list[FlowScope] = []
+    for wide, narrow in by_wide_scope.items():
+        if wide in narrow or len(narrow) > MAX_ADDRS:
+            found.append(wide)
+        else:
+            found.extend(narrow)
     return sorted(found, key=lambda scope: scope.protocol != IPPROTO_UDP)
 
 
@@ -118,7 +125,9 @@ def search_of(scope: FlowScope, current: Callable[[], FlowTargets]) -> FlowSearc
     have the address of a task that is gone.
     """
     mask = names.ENTRY_MARK if scope.mark == names.ENTRY_MARK else _BOTH_MARKS
-    judge = {names.ENTRY_MARK: is_stale, names.ORIGIN_MARK: _was_forwarded_on, 0: _was_missed}[scope.mark]
+    judge = {names.ENTRY_MARK: is_stale, names.ORIGIN_MARK: _leads_to_ended_local_task, 0: _predates_forwarding}[
+        scope.mark
+    ]
     return FlowSearch(lambda flow: judge(flow, current()), scope.protocol, scope.routed_to, scope.mark, mask)
 
 
@@ -131,7 +140,7 @@ def is_stale(flow: Flow, targets: FlowTargets) -> bool:
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
-def _was_forwarded_on(flow: Flow, targets: FlowTargets) -> bool:
+def _leads_to_ended_local_task(flow: Flow, targets: FlowTargets) -> bool:
     """Returns whether a flow from another host was forwarded to the egress address of a local task that is gone.
     The next task may get that address.
     """
@@ -139,7 +148,7 @@ def _was_forwarded_on(flow: Flow, targets: FlowTargets) -> bool:
     return flow.protocol in _PROTOCOLS.values() and not is_kept
 
 
-def _was_missed(flow: Flow, targets: FlowTargets) -> bool:
+def _predates_forwarding(flow: Flow, targets: FlowTargets) -> bool:
     """Returns whether a flow without the mesh's mark went to a published UDP port of this host, and so began
     before the port was forwarded.
     """

@@ -116,8 +116,8 @@ _NO_ANSWER, _FAILURES = "SH", {503: "SC", 504: "sH"}
 #: The status that stands for 502 between the frontends. haproxy decides on a retry by the status alone, and a
 #: task's own 502 is an answer that must not be retried. 425 is "Too Early", which asks for a retry also if a task
 #: sends it.
-_REPEAT_STATUS = 425
-_RETRY_ONCE = ("retries 1", f"retry-on conn-failure empty-response junk-response {_REPEAT_STATUS}")
+_RETRY_STATUS = 425
+_RETRY_ONCE = ("retries 1", f"retry-on conn-failure empty-response junk-response {_RETRY_STATUS}")
 
 # A key of the map ends with a slash, so the longest matching key ends at the border of a segment. A slash in the
 # Host header would be taken for the beginning of the path.
@@ -161,8 +161,11 @@ _PASSIVE_CHECK = "check observe layer4 error-limit 1 on-error mark-down inter 24
 def files(state: ProxyState) -> dict[str, str]:
     """Returns the text of each file that haproxy needs, by file name, except for the certificates' PEM files."""
     excluded = exclusions(state.certificates)
+    map_files = {}
+    for file, entries in maps(state).items():
+        map_files[file] = "".join(f"{key} {value}\n" for key, value in entries.items())
     return {
-        **{file: "".join(f"{key} {value}\n" for key, value in each.items()) for file, each in maps(state).items()},
+        **map_files,
         logins.SCRIPT_FILE: logins.SCRIPT,
         grpc.SCRIPT_FILE: grpc.SCRIPT,
         CERTIFICATE_LIST: "".join(
@@ -231,7 +234,7 @@ def certificate_line(name: str, excluded: Sequence[str] = ()) -> str:
     """Returns the line for a domain name in haproxy's certificate list. The line limits the certificate to this
     name, whichever other names it is valid for. A wildcard's certificate is not shown for the ``excluded`` names.
     """
-    return f"{certificate_file(name)} {name} {name}." + "".join(f" !{each} !{each}." for each in excluded)
+    return f"{certificate_file(name)} {name} {name}." + "".join(f" !{exact} !{exact}." for exact in excluded)
 
 
 def server_names(name: str) -> tuple[str, str]:
@@ -267,7 +270,7 @@ def _configuration(state: ProxyState) -> Iterator[str]:
     yield _GLOBAL
     yield from (f"  {line}" for line in uploads.GLOBAL_LINES)
     yield from _section("defaults", *_CLIENT_DEFAULTS, *map(_error, _ERRORS))
-    yield from _section("frontend web", *_web(state.settings))
+    yield from _section("frontend web", *_web_frontend(state.settings))
     yield from _section(
         "listen to_tasks",
         f"bind {_TO_TASKS_SOCKET} mode 600",
@@ -289,7 +292,7 @@ def _configuration(state: ProxyState) -> Iterator[str]:
         f"errorfile 502 {_NO_ANSWER_FILE}",
         *(f"{_error(status)} hdr {_FAILURE_HEADER} {ended}" for status, ended in _FAILURES.items()),
     )
-    yield from _section("frontend tasks", *_tasks(state.settings))
+    yield from _section("frontend tasks", *_tasks_frontend(state.settings))
     yield from _section(
         f"backend {WEBSOCKETS_TABLE}", "stick-table type string len 80 size 100k expire 1s store conn_cur"
     )
@@ -314,7 +317,7 @@ def _no_answer() -> str:
     """
     body = f"502 {_ERRORS[502]}\n"
     return (
-        f"HTTP/1.1 {_REPEAT_STATUS} Too Early\n{_FAILURE_HEADER}: {_NO_ANSWER}\n"
+        f"HTTP/1.1 {_RETRY_STATUS} Too Early\n{_FAILURE_HEADER}: {_NO_ANSWER}\n"
         f"content-type: text/plain\ncontent-length: {len(body)}\n\n{body}"
     )
 
@@ -324,7 +327,7 @@ def _section(title: str, *lines: str) -> Iterator[str]:
     yield from (f"  {line}" for line in lines)
 
 
-def _web(settings: ProxySettings) -> Iterator[str]:
+def _web_frontend(settings: ProxySettings) -> Iterator[str]:
     """Yields the configuration lines of the frontend ``web``, which accepts clients' connections."""
     yield f"bind {HTTP_BIND}"
     yield f"bind {HTTPS_BIND} ssl crt-list {CERTIFICATE_LIST} strict-sni alpn h2,http/1.1"
@@ -362,7 +365,7 @@ def _web(settings: ProxySettings) -> Iterator[str]:
     yield "default_backend to_tasks"
 
 
-def _tasks(settings: ProxySettings) -> Iterator[str]:
+def _tasks_frontend(settings: ProxySettings) -> Iterator[str]:
     """Yields the configuration lines of the frontend ``tasks``, which applies a domain's options and chooses the
     backend.
     """
@@ -408,7 +411,7 @@ def _servers(state: ProxyState, number: int, backend: str) -> Iterator[str]:
     ``number``. Withdrawn servers are included as disabled.
     """
     serving = state.backends[number].servers if number in state.backends else {}
-    withdrawn = {name: each.server for name, each in state.withdrawn.get(number, {}).items()}
+    withdrawn = {name: entry.server for name, entry in state.withdrawn.get(number, {}).items()}
     for name, server in (serving | withdrawn).items():
         for ref, line in server_lines((number, name), server).items():
             if ref.startswith(f"{backend}/"):

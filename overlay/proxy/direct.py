@@ -83,7 +83,7 @@ def tasks_map(backends: Mapping[str, ProxyBackend]) -> dict[str, str]:
     for route, backend in backends.items():
         # The direct path applies no option. Redirects are routes of their own.
         has_options = replace(backend.options, redirects=()) != DomainOptions()
-        if backend.servers and not has_options and not any(each.is_h2c for each in backend.servers.values()):
+        if backend.servers and not has_options and not any(server.is_h2c for server in backend.servers.values()):
             entries[route] = str(len(backend.servers))
             entries |= {f"{route}/{index}": name for index, name in enumerate(sorted(backend.servers))}
     return entries

@@ -69,9 +69,9 @@ def draining_tasks(state: ProxyState, busy: Iterable[ServerKey], held: Mapping[i
     followed by `AWAITED_MARK` or `URGENT_MARK` means that held requests wait for the task's replacement. The
     leader weighs the two, as they may come from different hosts. ``held`` counts each backend's held requests.
     """
-    marked = [(key, "") for key in busy] + [
-        ((number, name), URGENT_MARK if held[number] >= URGENT_HELD else AWAITED_MARK)
-        for number, name in being_replaced(state)
-        if held.get(number)
-    ]
+    marked = [(key, "") for key in busy]
+    for number, name in being_replaced(state):
+        if held.get(number):
+            mark = URGENT_MARK if held[number] >= URGENT_HELD else AWAITED_MARK
+            marked.append(((number, name), mark))
     return frozenset(state.withdrawn[number][name].server.task_id + mark for (number, name), mark in marked)

@@ -110,7 +110,7 @@ def parse_summary(text: bytes) -> LoggedRequest | None:
     if status <= 0 or state in _ABANDONED_STATES:
         status = ABANDONED
     connection = _connection(status, state, second_state)
-    return LoggedRequest(_given(found[1].decode()), status, max(int(found[3]), 0), connection)
+    return LoggedRequest(_empty_if_missing(found[1].decode()), status, max(int(found[3]), 0), connection)
 
 
 def _connection(status: int, state: bytes, second_state: bytes) -> TaskConnection:
@@ -133,7 +133,9 @@ def access_entry(line: bytes) -> bytes:
     summary, details = parse_summary(head), _DETAILS.fullmatch(tail.decode(errors="backslashreplace"))
     if summary is None or details is None:
         return b""
-    time_ms, peer, client, size, server, ended, protocol, method, host, uri, agent = map(_given, details.groups())
+    time_ms, peer, client, size, server, ended, protocol, method, host, uri, agent = map(
+        _empty_if_missing, details.groups()
+    )
     entry = {
         "time": timestamp(int(time_ms) / 1000),
         "client": client or peer,
@@ -146,11 +148,12 @@ def access_entry(line: bytes) -> bytes:
         "duration_ms": summary.duration_ms,
         "service": summary.service,
         "task": server.partition(".")[0] if "." in server else "",  # see `config.server_names`
-        "termination": _given(ended[2:]) or ended[:2],  # a failure between the proxy and the task comes last
+        "termination": _empty_if_missing(ended[2:])
+        or ended[:2],  # a failure between the proxy and the task comes last
         "user_agent": agent,
     }
     return msgspec.json.encode(entry) + b"\n"
 
 
-def _given(value: str) -> str:
+def _empty_if_missing(value: str) -> str:
     return "" if value in _MISSING else value

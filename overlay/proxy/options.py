@@ -139,9 +139,11 @@ def protected_paths_map(backends: Iterable[ProxyBackend], routes: Mapping[str, s
     protected = [domain for backend in backends if backend.options.is_protected for domain in backend.domains]
     names = {domain.name for domain in protected}
     names &= {key.partition("/")[0] for key in routes if key.count("/") > 1}
-    return {key.lower(): _NONE for key in routes if key.partition("/")[0] in names} | {
-        f"{domain}/".lower(): routes[f"{domain}/"] for domain in protected if domain.name in names
-    }
+    entries = {key.lower(): _NONE for key in routes if key.partition("/")[0] in names}
+    for domain in protected:
+        if domain.name in names:
+            entries[f"{domain}/".lower()] = routes[f"{domain}/"]
+    return entries
 
 
 def _list_name(networks: tuple[str, ...]) -> str:

@@ -86,8 +86,11 @@ class PasswordChecker:
         # An unknown user takes as long as a known one.
         hashed = users.get(user) or next(iter(users.values()))
         key = digest(repr((hashed, user, password)))
-        own, shared = self._queues.get((secret_id, client), _Queue()), self._waiting[secret_id]
-        if own.length >= MAX_OF_CLIENT or shared >= MAX_OF_SECRET:
+        client_queue, waiting_for_secret = (
+            self._queues.get((secret_id, client), _Queue()),
+            self._waiting[secret_id],
+        )
+        if client_queue.length >= MAX_OF_CLIENT or waiting_for_secret >= MAX_OF_SECRET:
             return LoginVerdict.BUSY
         self._waiting[secret_id] += 1
         try:

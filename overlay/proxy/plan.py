@@ -123,26 +123,28 @@ def newly_withdrawn(present: ProxyState, desired: ProxyState) -> list[ServerKey]
 
 def expired(state: ProxyState, now_s: float) -> list[ServerKey]:
     """Returns the withdrawn servers whose time for deletion has come."""
-    return [
-        (number, name)
-        for number, servers in state.withdrawn.items()
-        for name, withdrawn in servers.items()
-        if withdrawn.delete_at_s is not None and withdrawn.delete_at_s <= now_s
-    ]
+    keys = []
+    for number, servers in state.withdrawn.items():
+        for name, withdrawn in servers.items():
+            if withdrawn.delete_at_s is not None and withdrawn.delete_at_s <= now_s:
+                keys.append((number, name))
+    return keys
 
 
 def has_held_too_long(state: ProxyState, now_s: float) -> bool:
     """Returns whether any backend has reached the deadline at which it stops holding requests for a new task."""
-    return any(each.holds_until_s is not None and each.holds_until_s <= now_s for each in state.backends.values())
+    return any(
+        backend.holds_until_s is not None and backend.holds_until_s <= now_s for backend in state.backends.values()
+    )
 
 
 def without(state: ProxyState, deleted: Collection[ServerKey]) -> ProxyState:
     """Returns ``state`` without the withdrawn servers in ``deleted``."""
-    withdrawn = {
-        number: kept
-        for number, servers in state.withdrawn.items()
-        if (kept := {name: each for name, each in servers.items() if (number, name) not in deleted})
-    }
+    withdrawn = {}
+    for number, servers in state.withdrawn.items():
+        kept = {name: server for name, server in servers.items() if (number, name) not in deleted}
+        if kept:
+            withdrawn[number] = kept
     return msgspec.structs.replace(state, withdrawn=withdrawn)
 
 
@@ -169,14 +171,15 @@ def _withdrawn(
     known = {number: dict(servers) for number, servers in present.withdrawn.items()}
     for number, backend in present.backends.items():
         if backends.get(number) != backend:
-            known.setdefault(number, {}).update((name, Withdrawn(each)) for name, each in backend.servers.items())
+            candidates = {name: Withdrawn(server) for name, server in backend.servers.items()}
+            known.setdefault(number, {}).update(candidates)
     result: dict[int, dict[str, Withdrawn]] = {}
     for number, servers in known.items():
-        for name, each in servers.items():
+        for name, withdrawn in servers.items():
             if number not in backends or name not in backends[number].servers:
-                has_ended = each.server.task_id not in task_ids
-                delete_at_s = (each.delete_at_s or now_s + DELETE_AFTER_S) if has_ended else None
-                result.setdefault(number, {})[name] = Withdrawn(each.server, delete_at_s)
+                has_ended = withdrawn.server.task_id not in task_ids
+                delete_at_s = (withdrawn.delete_at_s or now_s + DELETE_AFTER_S) if has_ended else None
+                result.setdefault(number, {})[name] = Withdrawn(withdrawn.server, delete_at_s)
     return result
 
 
@@ -190,11 +193,11 @@ def _add_servers(present: ProxyState, desired: ProxyState) -> Iterator[RuntimeCo
             if name in serving:
                 continue
             if name not in present.withdrawn.get(number, {}):
-                for each, line in config.server_lines((number, name), server).items():
-                    yield RuntimeCommand(f"add server {each} {line}", "New server registered")
+                for ref, line in config.server_lines((number, name), server).items():
+                    yield RuntimeCommand(f"add server {ref} {line}", "New server registered")
             *checked, backup = config.server_refs((number, name))
-            yield from (RuntimeCommand(f"enable health {each}") for each in checked)
-            yield from (RuntimeCommand(f"set server {each} state ready") for each in (*checked, backup))
+            yield from (RuntimeCommand(f"enable health {ref}") for ref in checked)
+            yield from (RuntimeCommand(f"set server {ref} state ready") for ref in (*checked, backup))
 
 
 def _set_hold(numbers: Collection[int], state: str) -> Iterator[RuntimeCommand]:
@@ -231,9 +234,8 @@ def _change_maps(
 
     for file, entries in desired.items():
         had = present[file]
-        for key in sorted(
-            (key for key, value in entries.items() if had.get(key) != value), key=precedence, reverse=True
-        ):
+        changed = [key for key, value in entries.items() if had.get(key) != value]
+        for key in sorted(changed, key=precedence, reverse=True):
             yield RuntimeCommand(f"{'set' if key in had else 'add'} map {file} {key} {entries[key]}")
     for file in reversed(desired):
         for key in sorted(present[file].keys() - desired[file].keys(), key=precedence):

@@ -31,7 +31,7 @@ def listeners(address: str, port: int) -> Iterator[socket.socket]:
         except OSError as exc:
             if exc.errno == errno.EADDRINUSE:
                 raise OverlayError(
-                    f"port {port} is in use by {_holder(port)}: stop that, or give the node the label "
+                    f"port {port} is in use by {_port_owner(port)}: stop that, or give the node the label "
                     f"{PROXY_LABEL}=false"
                 ) from exc
             if family != socket.AF_INET6 or exc.errno not in (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL):
@@ -50,7 +50,7 @@ def _listen(family: socket.AddressFamily, address: str, port: int) -> socket.soc
         return listener.dup()
 
 
-def _holder(port: int) -> str:
+def _port_owner(port: int) -> str:
     """Returns the name and pid of the program that listens on ``port``, or "another program" if that cannot be
     found.
     """

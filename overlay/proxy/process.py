@@ -189,10 +189,10 @@ class HaproxyProcess:
         os.chown(self.master_socket.parent, PROXY_UID, PROXY_UID)
         with ExitStack() as opened:
             fds = {
-                variable: [opened.enter_context(each).fileno() for each in listeners(self._address, port)]
+                variable: [opened.enter_context(listener).fileno() for listener in listeners(self._address, port)]
                 for variable, port in self._ports.items()
             }
-            sockets = [fd for some in fds.values() for fd in some]
+            sockets = [fd for port_fds in fds.values() for fd in port_fds]
             files = [
                 opened.enter_context((self.directory / name).open("wb")).fileno()
                 for name in (_PID_FILE, _ALERTS_FILE)
@@ -205,7 +205,9 @@ class HaproxyProcess:
                 [sys.executable, "-I", "-S", supervisor.__file__, *map(str, arguments), *haproxy],
                 [*files, *sockets],
                 stdout=requests,
-                environment={variable: ",".join(f"fd@{fd}" for fd in some) for variable, some in fds.items()},
+                environment={
+                    variable: ",".join(f"fd@{fd}" for fd in port_fds) for variable, port_fds in fds.items()
+                },
             )
 
     async def _end_supervisor(self) -> None:

@@ -32,7 +32,8 @@ class RuntimeApi:
     async def run(self, command: plan.RuntimeCommand) -> None:
         """Sends a command to haproxy, and raises OverlayError unless the answer shows success."""
         answer = await self.ask(command.line, command.payload)
-        if not (command.success in answer if command.success else not answer):
+        has_succeeded = command.success in answer if command.success else not answer
+        if not has_succeeded:
             raise OverlayError(f"haproxy refused `{command.line}`: {' '.join(answer.split())}")
 
     async def delete(self, key: ServerKey) -> bool:

@@ -131,7 +131,7 @@ class ProxyService:
             withdrawn = await self._pass() if self._needs_pass() else []
             for synced in applying:
                 self._drains.add(synced, withdrawn, self._clock.monotonic())
-            await self._follow_requests(withdrawn)
+            await self._update_draining(withdrawn)
             for synced in self._drains.finish(self._busy, self._clock.monotonic()):
                 self._on_applied(synced)
             await wait_at_most(self._wake, self._clock, self._pause_s())
@@ -149,7 +149,7 @@ class ProxyService:
             keys |= {(number, name) for number, backend in state.backends.items() for name in backend.servers}
         return bool(await self._reconciler.busy(keys))
 
-    async def _follow_requests(self, withdrawn: list[ServerKey]) -> None:
+    async def _update_draining(self, withdrawn: list[ServerKey]) -> None:
         """Asks haproxy which withdrawn servers are still busy and how many requests are held, and calls
         ``on_draining`` if the draining tasks have changed.
         """

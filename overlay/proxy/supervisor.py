@@ -37,7 +37,7 @@ def _drop_privileges(uid: int) -> None:
     os.setuid(uid)
 
 
-def _follow(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
+def _record_alerts(haproxy: subprocess.Popen[bytes], alerts_fd: int) -> None:
     """Copies haproxy's latest alerts from its stderr to ``alerts_fd``, until all its processes have ended. Kills
     all of them if the current worker exits.
     """
@@ -83,7 +83,7 @@ def main(
             command, pass_fds=sockets, stderr=subprocess.PIPE, start_new_session=True
         ) as haproxy:
             try:
-                _follow(haproxy, alerts_fd)
+                _record_alerts(haproxy, alerts_fd)
             except SystemExit:
                 _stop(haproxy, sockets)
                 raise

@@ -10,7 +10,7 @@ TABLE = "uploads"
 #: An entry expires this long after its upload has ended. ``gpc0`` is positive until the upload is answered.
 TABLE_LINE = "stick-table type binary len 20 size 100k expire 2s store conn_cur,gpc0"
 
-_IS_REPEATED = "{ var(txn.repeated) -m found }"
+_IS_RETRY = "{ var(txn.repeated) -m found }"
 _CLEAR_MARK = "set-var(txn.unanswered) sc2_clr_gpc0"
 #: The rules for the clients' frontend. haproxy 2.6 ends such an upload with HTTP/2's REFUSED_STREAM, on which
 #: clients retry it automatically. That retry gets a 502 and clears the mark, so a deliberate retry passes. Only
@@ -24,9 +24,9 @@ CLIENT_RULES = (
     f"http-request track-sc2 var(txn.upload),sha1 table {TABLE} if {{ var(txn.upload) -m found }}",
     "http-request set-var(txn.repeated) bool(1) if { sc2_conn_cur eq 1 } { sc2_get_gpc0 gt 0 }",
     "http-request sc-inc-gpc0(2)",
-    f"http-request deny deny_status 502 if {_IS_REPEATED}",
+    f"http-request deny deny_status 502 if {_IS_RETRY}",
     f"http-response {_CLEAR_MARK}",
     # 400 is haproxy's own answer to a client that has given up waiting, and may well try again at once.
-    f"http-after-response {_CLEAR_MARK} if {_IS_REPEATED} || {{ status 400 }}",
+    f"http-after-response {_CLEAR_MARK} if {_IS_RETRY} || {{ status 400 }}",
     ".endif",
 )

@@ -156,8 +156,11 @@ def stray(ifbs: Iterable[Ifb], wanted: Collection[str], alive: Collection[Contai
     """Returns the operations that delete pyswarm's ifb devices which are not ``wanted`` by name and whose
     namespace is not ``alive``. Other programs' devices are left alone.
     """
-    return [
-        RemoveIfb(ifb.name)
-        for ifb in ifbs
-        if ifb.name not in wanted and (space := parse_alias(ifb.alias)) is not None and space not in alive
-    ]
+    ops: list[ShapingOp] = []
+    for ifb in ifbs:
+        if ifb.name in wanted:
+            continue
+        netns = parse_alias(ifb.alias)
+        if netns is not None and netns not in alive:
+            ops.append(RemoveIfb(ifb.name))
+    return ops

@@ -66,9 +66,9 @@ class ShapingService:
         self._passes = PassLoop("shaping", self._pass, on_failure)
         self._monitor = TrafficMonitor(self.resync)
         self._clients: dict[str, LimitedContainer] = {}
-        #: Limits that were in effect at some time; they still are if `_complaints` has no entry for the task.
+        #: Limits that were in effect at some time; they still are if `_errors` has no entry for the task.
         self._applied: dict[str, LimitedContainer] = {}
-        self._complaints: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
         self._limited = Gauge("pyswarm_limits_tasks", "Tasks whose bandwidth is limited.", registry=collectors)
         self._failing = Gauge(
             "pyswarm_limits_failing", "Tasks whose bandwidth limits cannot be kept.", registry=collectors
@@ -101,11 +101,11 @@ class ShapingService:
         if space is None:
             return  # the container has ended, which will be reported
         client = LimitedContainer(space, limits)
-        if self._applied_state(task_id) and self._applied[task_id] == client == self._clients.get(task_id):
+        if self._is_applied(task_id) and self._applied[task_id] == client == self._clients.get(task_id):
             return
         self._clients[task_id] = client
         await self._pass()
-        if reason := self._complaints.get(task_id):
+        if reason := self._errors.get(task_id):
             raise OverlayError(reason)
 
     def forget_client(self, task_id: str) -> None:
@@ -114,7 +114,7 @@ class ShapingService:
         """
         if self._clients.pop(task_id, None) is not None:
             self._applied.pop(task_id, None)
-            self._complaints.pop(task_id, None)
+            self._errors.pop(task_id, None)
             self.resync()
 
     def resync(self) -> None:
@@ -128,7 +128,7 @@ class ShapingService:
         await self._pass()
         return len(self._clients), [
             Finding("limits", FAILED, f"bandwidth of task {task_id}: {reason}", repaired=False)
-            for task_id, reason in self._complaints.items()
+            for task_id, reason in self._errors.items()
         ]
 
     async def _pass(self) -> None:
@@ -142,30 +142,30 @@ class ShapingService:
                 seen = ShapingPass(failures=dict.fromkeys(clients, str(exc)))
                 if not clients:
                     log.info("cannot search for the devices that limited ended tasks", reason=str(exc))
-            self._take(clients, seen)
+            self._record_pass(clients, seen)
 
-    def _applied_state(self, task_id: str) -> bool:
-        return task_id in self._applied and task_id not in self._complaints
+    def _is_applied(self, task_id: str) -> bool:
+        return task_id in self._applied and task_id not in self._errors
 
-    def _take(self, clients: dict[str, LimitedContainer], seen: ShapingPass) -> None:
+    def _record_pass(self, clients: dict[str, LimitedContainer], seen: ShapingPass) -> None:
         self._monitor.watch(seen.watched)
         for task_id, client in clients.items():
             if self._clients.get(task_id) is not client:
                 continue
             reason = seen.failures.get(task_id, "")
-            if reason and reason != self._complaints.get(task_id):
+            if reason and reason != self._errors.get(task_id):
                 log.warning("a task's bandwidth is not limited", task=task_id, reason=reason)
             if reason:
-                self._complaints[task_id] = reason
+                self._errors[task_id] = reason
                 continue
             if task_id in seen.changed and self._applied.get(task_id) == client:
                 self._repairs.inc()
                 self._on_repaired([Finding("limits", WRONG, f"bandwidth of task {task_id}")])
                 log.warning("repaired a task's bandwidth limits after an outside change", task=task_id)
-            self._complaints.pop(task_id, None)
+            self._errors.pop(task_id, None)
             self._applied[task_id] = client
-        self._limited.set(sum(map(self._applied_state, self._applied)))
-        self._failing.set(len(self._complaints))
+        self._limited.set(sum(map(self._is_applied, self._applied)))
+        self._failing.set(len(self._errors))
 
 
 def bring_all(clients: dict[str, LimitedContainer]) -> ShapingPass:

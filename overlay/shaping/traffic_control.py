@@ -100,7 +100,7 @@ class Shaper:
         nsid = known["nsid"] if known is not None else None
         if nsid in (None, _NOT_A_NAMESPACE) or space_of(space.pid) != space:
             return []
-        return [ShapedVeth(index, self._redirects(index)) for index, there in self._veths if there == nsid]
+        return [ShapedVeth(index, self._redirects(index)) for index, peer_nsid in self._veths if peer_nsid == nsid]
 
     def _redirects(self, index: int) -> dict[str, int]:
         if index not in self._clsact:
@@ -115,7 +115,7 @@ class Shaper:
 
     def apply(self, ops: Iterable[ShapingOp]) -> None:
         """Applies the operations to the kernel's traffic control, in their order. Raises OverlayError."""
-        with _explained():
+        with _translated_errors():
             for op in ops:
                 self._apply(op)
 
@@ -130,8 +130,8 @@ class Shaper:
                 self._redirect(op)
 
     def _index_of(self, name: str) -> int:
-        for index in self._ipr.link_lookup(ifname=name):
-            return int(index)
+        if indexes := self._ipr.link_lookup(ifname=name):
+            return int(indexes[0])
         raise OverlayError(f"the device {name} was removed meanwhile")
 
     def _make(self, op: MakeIfb) -> None:
@@ -152,7 +152,7 @@ class Shaper:
         target = self._index_of(op.name)
         parent = _PARENTS[op.way]
         if op.veth not in self._clsact:
-            with _unless(errno.EEXIST):
+            with _ignoring_errors(errno.EEXIST):
                 self._ipr.tc("add", "clsact", op.veth)
             self._clsact.add(op.veth)
         action = {"kind": "mirred", "direction": "egress", "action": "redirect", "ifindex": target}
@@ -163,7 +163,7 @@ class Shaper:
             "keys": ["0x0/0x0+0"],
             "target": _NO_CLASS,
         }
-        with _unless(errno.ENOENT, errno.EINVAL):  # removes a redirection to another device
+        with _ignoring_errors(errno.ENOENT, errno.EINVAL):  # removes a redirection to another device
             self._ipr.tc("del-filter", "u32", op.veth, **rule)
         self._ipr.tc("add-filter", "u32", op.veth, action=[action], **rule)
 
@@ -173,7 +173,9 @@ def _target(options: Any) -> int:
     not redirect.
     """
     actions = options.get_attr("TCA_U32_ACT") if hasattr(options, "get_attr") else None
-    for _, action in actions["attrs"] if actions is not None else ():
+    if actions is None:
+        return 0
+    for _, action in actions["attrs"]:
         given = action.get_attr("TCA_ACT_OPTIONS")
         if action.get_attr("TCA_ACT_KIND") == "mirred" and given is not None:
             return int(given.get_attr("TCA_MIRRED_PARMS")["ifindex"])
@@ -181,7 +183,7 @@ def _target(options: Any) -> int:
 
 
 @contextmanager
-def _unless(*codes: int) -> Iterator[None]:
+def _ignoring_errors(*codes: int) -> Iterator[None]:
     try:
         yield
     except NetlinkError as exc:
@@ -190,7 +192,7 @@ def _unless(*codes: int) -> Iterator[None]:
 
 
 @contextmanager
-def _explained() -> Iterator[None]:
+def _translated_errors() -> Iterator[None]:
     try:
         yield
     except (OSError, NetlinkError) as exc:
@@ -201,14 +203,14 @@ def is_limited() -> bool:
     """Returns whether the host has any ifb device, which could be limiting a task. It uses raw netlink, as
     pyroute2 would take a thousand times longer.
     """
-    with _explained(), rtnetlink.RouteSocket() as route:
+    with _translated_errors(), rtnetlink.RouteSocket() as route:
         return any(True for _ in route.links("ifb"))
 
 
 @contextmanager
 def open_shaper() -> Iterator[Shaper]:
     """Opens access to traffic control for one pass; errors are raised as OverlayError."""
-    with _explained(), IPRoute() as ipr:
+    with _translated_errors(), IPRoute() as ipr:
         yield Shaper(ipr)
 
 

@@ -104,7 +104,7 @@ def _protocols() -> Iterator[Message]:
     flags = nft.number(_SET_FLAGS, _ANONYMOUS | _CONSTANT)
     size = attr(_SET_DESC | NESTED, nft.number(_SET_DESC_SIZE, len(_BALANCED_PROTOCOLS)))
     yield _set(_PROTOCOLS, _TYPE_INET_PROTOCOL, 1, userdata, flags + size, _PROTOCOLS_ID)
-    elements = (nft.element(nft.value(nft.ELEMENT_KEY, bytes([each]))) for each in _BALANCED_PROTOCOLS)
+    elements = (nft.element(nft.value(nft.ELEMENT_KEY, bytes([protocol]))) for protocol in _BALANCED_PROTOCOLS)
     yield from nft.put_elements(_PROTOCOLS, elements, nft.number(_ELEMENTS_SET_ID, _PROTOCOLS_ID))
 
 

@@ -97,23 +97,26 @@ class TableJob(msgspec.Struct):
     flows_error: str = ""
 
 
-def carry_out(
-    batch: Sequence[TableJob], there: frozenset[str], closing: ExitStack, settle: Callable[[str], None]
+def apply_batch(
+    jobs: Sequence[TableJob],
+    live_addrs: frozenset[str],
+    exit_stack: ExitStack,
+    wait_for_load: Callable[[str], None],
 ) -> None:
     """Updates the table of virtual IPs of each job's container, and then deletes the flows that these changes make
     stale. Results and errors are stored in the jobs. Runs in the worker thread.
 
-    ``there`` has the addresses of all tasks that run or are ending. ``closing`` receives the sockets that the
-    caller has to close. ``settle`` waits until `EarlyLoader` is no longer loading a container's table.
+    ``live_addrs`` has the addresses of all tasks that run or are ending. ``exit_stack`` receives the sockets that
+    the caller has to close. ``wait_for_load`` blocks until `EarlyLoader` is no longer loading a container's table.
     """
     changes = VipMessages()
-    losses = PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, there)))
-    for job in batch:
+    losses = PairCache(lambda have, want: (withdrawn(have, want), gone(have, want, live_addrs)))
+    for job in jobs:
         job.namespace, job.have, job.quiet_at = job.client.namespace, job.client.have, job.client.quiet_at
         if job.namespace is None:
-            settle(job.client_id)
+            wait_for_load(job.client_id)
         try:
-            _bring(job, changes, losses, closing)
+            _reconcile_table(job, changes, losses, exit_stack)
         except NamespaceGone:
             job.have = job.want  # the container's end will be reported; nothing is left to do here
         except OverlayError as exc:
@@ -122,20 +125,20 @@ def carry_out(
             # A container's root may put anything into its namespace, which must not affect the other containers.
             log.exception("a container's virtual IPs cannot be read", task=job.client_id)
             job.have, job.error = None, f"unexpected: {exc!r}"[:200]
-    for job in batch:
+    for job in jobs:
         try:
-            _forget_flows(job, closing)
+            _forget_flows(job, exit_stack)
         except NamespaceGone:
             continue
         except OverlayError as exc:
             job.flows_error = str(exc)
 
 
-def _bring(
+def _reconcile_table(
     job: TableJob,
     changes: VipMessages,
     losses: PairCache[tuple[frozenset[str], frozenset[str]]],
-    closing: ExitStack,
+    exit_stack: ExitStack,
 ) -> None:
     """Brings one container's table to ``job.want``, reading it first if its content is not known. Records in the
     job which virtual IPs have lost tasks.
@@ -151,20 +154,20 @@ def _bring(
     if (job.have or {}) != job.want or job.namespace.is_misshapen:
         withdrawn_vips, lost = losses(job.have or {}, job.want)
         job.withdrawn, job.lost = job.withdrawn | withdrawn_vips, job.lost | lost
-        job.recreated = job.namespace.bring(job.want, job.have, changes, closing)
+        job.recreated = job.namespace.bring(job.want, job.have, changes, exit_stack)
         # If an existing table had to be recreated, another program has changed it.
         job.repaired |= job.recreated and job.have is not None and not client.complaint
         job.have = job.want
 
 
-def _forget_flows(job: TableJob, closing: ExitStack) -> None:
+def _forget_flows(job: TableJob, exit_stack: ExitStack) -> None:
     """Deletes the conntrack flows in the job's container that the change of its table has made stale."""
     if job.namespace is None or job.error:
         return
     if job.recreated:
         job.quiet_at = None
-        job.namespace.forget_early(job.want, closing)
+        job.namespace.forget_early(job.want, exit_stack)
     if job.withdrawn:
         # Stays None, which means unknown, if this fails.
         before, job.quiet_at = job.quiet_at, None
-        job.quiet_at = job.namespace.forget_stale(job.withdrawn, job.lost, job.want, before, closing)
+        job.quiet_at = job.namespace.forget_stale(job.withdrawn, job.lost, job.want, before, exit_stack)

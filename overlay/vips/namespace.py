@@ -32,8 +32,8 @@ class Namespace:
     The namespace is opened by its path for each use, and checked to be still the same, because one open descriptor
     for each container would be more than libnftables can work with.
 
-    Methods that change something leave their sockets open in ``closing``. Closing a socket waits some 15 ms until
-    the kernel has cleaned up after the change, and closing the sockets of many namespaces together takes no
+    Methods that change something leave their sockets open in ``exit_stack``. Closing a socket waits some 15 ms
+    until the kernel has cleaned up after the change, and closing the sockets of many namespaces together takes no
     longer.
     """
 
@@ -44,9 +44,9 @@ class Namespace:
         self._path = path
         self._inode = 0
         #: The namespace's nftables generation, which counts changes to any of its tables, at the time when our
-        #: table held ``_left``.
+        #: table held ``_last_content``.
         self._nft_generation: int | None = None
-        self._left: VipTable | None = None
+        self._last_content: VipTable | None = None
         #: Whether there is a table that does not have our form, such as one of an earlier release.
         self.is_misshapen = False
         own = os.stat(_OWN).st_ino
@@ -92,9 +92,9 @@ class Namespace:
         """Returns whether the table of virtual IPs certainly still has the content ``have``: this object last
         wrote or read that content, and no nftables table in the namespace has changed since.
         """
-        if self._nft_generation is None or self._left != have:
+        if self._nft_generation is None or self._last_content != have:
             return False
-        with self._entered(), _refusals(), TableSocket() as tables:
+        with self._entered(), _translated_errors(), TableSocket() as tables:
             return tables.nft_generation() == self._nft_generation
 
     def read(self) -> VipTable | None:
@@ -102,53 +102,53 @@ class Namespace:
         in our form.
         """
         with self._entered():
-            with _refusals(), TableSocket() as tables:
+            with _translated_errors(), TableSocket() as tables:
                 self._nft_generation = tables.nft_generation()
-            self._left, self.is_misshapen = None, False
+            self._last_content, self.is_misshapen = None, False
             with Nft() as nft, suppress(OverlayError):  # raised when there is none
-                self._left = plan.parse(nft.listing(f"list table ip {plan.TABLE}"))
-                self.is_misshapen = self._left is None
-            return self._left
+                self._last_content = plan.parse(nft.listing(f"list table ip {plan.TABLE}"))
+                self.is_misshapen = self._last_content is None
+            return self._last_content
 
-    def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages, closing: ExitStack) -> bool:
+    def bring(self, want: VipTable, have: VipTable | None, changes: VipMessages, exit_stack: ExitStack) -> bool:
         """Changes the container's table of virtual IPs from ``have`` to ``want``. The table is loaded whole if
         ``have`` is None, or if the kernel refuses the incremental change. Returns whether it was loaded whole.
         Raises OverlayError.
         """
         with self._entered():
-            if have is not None and self._change(changes.between(have, want), closing):
-                self._left = want
+            if have is not None and self._change(changes.between(have, want), exit_stack):
+                self._last_content = want
                 return False
             self._nft_generation = None
-            with _refusals():
-                self._commit(changes.between(None, want), closing)
+            with _translated_errors():
+                self._commit(changes.between(None, want), exit_stack)
             self.is_misshapen = False
             return True
 
-    def _change(self, batch: bytes, closing: ExitStack) -> bool:
+    def _change(self, batch: bytes, exit_stack: ExitStack) -> bool:
         """Applies an incremental change to the table, and returns True. Returns False, having changed nothing, if
         the kernel refuses the change because the table is not as expected.
         """
         if not batch:
             return True
         try:
-            self._commit(batch, closing)
+            self._commit(batch, exit_stack)
         except OSError as exc:
             if self._nft_generation is None or not was_overtaken(exc):
                 return False
             # Something was changed from outside, perhaps in another table: the next reading will show it.
             self._nft_generation = None
-            return self._change(batch, closing)
+            return self._change(batch, exit_stack)
         if self._nft_generation is not None:
             self._nft_generation = next_nft_generation(self._nft_generation)
         return True
 
-    def _commit(self, batch: bytes, closing: ExitStack) -> None:
+    def _commit(self, batch: bytes, exit_stack: ExitStack) -> None:
         """Sends a batch of nftables messages to the kernel as one transaction. Raises OSError if the kernel
         refuses it.
         """
-        with _refusals():
-            tables = closing.enter_context(TableSocket())
+        with _translated_errors():
+            tables = exit_stack.enter_context(TableSocket())
         tables.commit(batch, self._nft_generation)
 
     def forget_stale(
@@ -157,7 +157,7 @@ class Namespace:
         lost: Collection[str],
         want: VipTable,
         quiet_at: int | None,
-        closing: ExitStack,
+        exit_stack: ExitStack,
     ) -> int | None:
         """Deletes the container's stale conntrack flows to ``vips`` after tasks were withdrawn from them. ``lost``
         has the addresses of those tasks that have ended, and ``want`` is the table's present content.
@@ -171,7 +171,7 @@ class Namespace:
             return plan.is_stale(flow, vips, want, lost)
 
         with self._entered():
-            conntrack = closing.enter_context(Conntrack())
+            conntrack = exit_stack.enter_context(Conntrack())
             counted = conntrack.counter(plan.TABLE, plan.COUNTER)
             if not conntrack.count():
                 return counted
@@ -182,16 +182,18 @@ class Namespace:
             if counted == quiet_at:
                 return quiet_at
             staying = [
-                flow for each in plan.DATAGRAM_PROTOCOLS for flow in conntrack.delete(FlowSearch(stale, each))
+                flow
+                for protocol in plan.DATAGRAM_PROTOCOLS
+                for flow in conntrack.delete(FlowSearch(stale, protocol))
             ]
             return None if any(flow.sent_to in want for flow in staying) else counted
 
-    def forget_early(self, want: VipTable, closing: ExitStack) -> None:
+    def forget_early(self, want: VipTable, exit_stack: ExitStack) -> None:
         """Deletes the flows to virtual IPs that began before the table existed, or while it was damaged, so that
         retransmitted packets are routed again. Raises OverlayError.
         """
         with self._entered():
-            conntrack = closing.enter_context(Conntrack())
+            conntrack = exit_stack.enter_context(Conntrack())
             if conntrack.count():
                 conntrack.delete(FlowSearch(lambda flow: plan.is_stale(flow, want, want)))
             with _route() as route:
@@ -205,12 +207,12 @@ def _addresses() -> set[str]:
 
 @contextmanager
 def _route() -> Iterator[RouteSocket]:
-    with _refusals(), RouteSocket() as route:
+    with _translated_errors(), RouteSocket() as route:
         yield route
 
 
 @contextmanager
-def _refusals() -> Iterator[None]:
+def _translated_errors() -> Iterator[None]:
     try:
         yield
     except OSError as exc:

@@ -30,7 +30,7 @@ import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import Enum, auto
 from socket import inet_aton
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -90,12 +90,13 @@ def tables(
             if is_ipv4(place.vip):
                 addrs = tasks.behind(service.service_id, place.network_id)
                 by_network.setdefault(place.network_id, {})[place.vip] = addrs
-    return {
-        networks: {
-            vip: addrs for network in sorted(networks) for vip, addrs in by_network.get(network, {}).items()
-        }
-        for networks in set(network_sets)
-    }
+    by_network_set: dict[frozenset[str], VipTable] = {}
+    for networks in set(network_sets):
+        table: dict[str, tuple[str, ...]] = {}
+        for network_id in sorted(networks):
+            table.update(by_network.get(network_id, {}))
+        by_network_set[networks] = table
+    return by_network_set
 
 
 class VipAction(Enum):
@@ -131,17 +132,20 @@ def steps(have: VipTable, want: VipTable) -> Iterator[VipStep]:
     """Yields the steps from the table ``have`` to the table ``want``, in an order in which nothing is removed
     while it is used."""
     changed = [vip for vip in {**have, **want} if have.get(vip) != want.get(vip)]
-    led, lead = [vip for vip in changed if have.get(vip)], [vip for vip in changed if want.get(vip)]
-    ended, begun = [vip for vip in led if vip not in lead], [vip for vip in lead if vip not in led]
+    had_tasks = [vip for vip in changed if have.get(vip)]
+    has_tasks = [vip for vip in changed if want.get(vip)]
+    lost_all_tasks = [vip for vip in had_tasks if vip not in has_tasks]
+    got_first_tasks = [vip for vip in has_tasks if vip not in had_tasks]
+    # The entry in the map of virtual IPs stays only if it leads to the virtual IP's chain before and after.
     unmapped = [vip for vip in changed if vip in have and not (have[vip] and want.get(vip))]
     found = [
         VipStep(VipAction.UNMAP, tuple(unmapped)),
-        *(VipStep(VipAction.FLUSH_CHAIN, (vip,)) for vip in led),
-        *(VipStep(VipAction.DELETE_CHAIN, (vip,)) for vip in ended),
-        *(VipStep(VipAction.CREATE_CHAIN, (vip,)) for vip in begun),
-        *(step for vip in lead for step in _renumbered(vip, have.get(vip, ()), want[vip])),
-        *(VipStep(VipAction.FILL_CHAIN, (vip,), count=len(want[vip])) for vip in lead),
-        VipStep(VipAction.MAP, tuple(begun)),
+        *(VipStep(VipAction.FLUSH_CHAIN, (vip,)) for vip in had_tasks),
+        *(VipStep(VipAction.DELETE_CHAIN, (vip,)) for vip in lost_all_tasks),
+        *(VipStep(VipAction.CREATE_CHAIN, (vip,)) for vip in got_first_tasks),
+        *(step for vip in has_tasks for step in _renumbered(vip, have.get(vip, ()), want[vip])),
+        *(VipStep(VipAction.FILL_CHAIN, (vip,), count=len(want[vip])) for vip in has_tasks),
+        VipStep(VipAction.MAP, tuple(got_first_tasks)),
         VipStep(VipAction.REFUSE, tuple(vip for vip in changed if want.get(vip) == ())),
     ]
     return (step for step in found if step.vips)
@@ -174,12 +178,30 @@ def parse(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
     A container that may change its own network can put anything into the table.
     """
     try:
-        return _parsed(objects)
+        listing = _read_listing(objects)
+        return None if listing is None else _table_of(listing)
     except (AttributeError, LookupError, TypeError, ValueError, StopIteration):
         return None
 
 
-def _parsed(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
+class _TableListing(NamedTuple):
+    """The objects that nftables lists in a container's table of virtual IPs, sorted by kind."""
+
+    #: The chain to which each virtual IP leads.
+    mapped: dict[str, str]
+    #: The rules of each chain.
+    chains: dict[str, list[Any]]
+    #: The elements of each map of tasks.
+    choices: dict[str, dict[int, str]]
+    #: The name, type and priority of each base chain.
+    hooks: set[tuple[str, str, int]]
+    counters: list[str]
+
+
+def _read_listing(objects: Iterable[Mapping[str, Any]]) -> _TableListing | None:
+    """Sorts the objects in nftables' JSON listing of a table by kind. Returns None if an object is of a kind that
+    a table of virtual IPs does not have.
+    """
     mapped: dict[str, str] = {}
     chains: dict[str, list[Any]] = {}
     choices: dict[str, dict[int, str]] = {}
@@ -201,28 +223,40 @@ def _parsed(objects: Iterable[Mapping[str, Any]]) -> VipTable | None:
             counters.append(body["name"])
         elif kind not in ("metainfo", "table"):
             return None
+    return _TableListing(mapped, chains, choices, hooks, counters)
+
+
+def _table_of(listing: _TableListing) -> VipTable | None:
+    """Returns the virtual IPs and their tasks in a listed table, or None if its chains, maps and counter are not
+    the expected ones. Removes the two fixed chains from ``listing``, and may raise for a malformed rule.
+    """
+    mapped, chains, choices, hooks, counters = listing
     if counters != [COUNTER]:
         return None
     if hooks != _HOOKS or [len(chains.pop(name, [])) for name in ("out", REFUSE)] != [1, 2]:
         return None
-    led = {vip: chain for vip, chain in mapped.items() if chain != REFUSE}
-    if set(led.values()) != set(chains) or any(led[vip] != chain_of(vip) for vip in led):
+    with_tasks = {vip: chain for vip, chain in mapped.items() if chain != REFUSE}
+    if set(with_tasks.values()) != set(chains) or any(with_tasks[vip] != chain_of(vip) for vip in with_tasks):
         return None
-    if {map_of(vip) for vip in led} != set(choices) or not all(is_ipv4(vip) for vip in mapped):
+    if {map_of(vip) for vip in with_tasks} != set(choices) or not all(is_ipv4(vip) for vip in mapped):
         return None
-    refused = dict.fromkeys(mapped.keys() - led.keys(), ())
-    return refused | {vip: _addresses(chains[chain], map_of(vip), choices) for vip, chain in led.items()}
+    refused = dict.fromkeys(mapped.keys() - with_tasks.keys(), ())
+    return refused | {vip: _addresses(chains[chain], map_of(vip), choices) for vip, chain in with_tasks.items()}
 
 
 def _addresses(rules: list[Any], name: str, choices: Mapping[str, Mapping[int, str]]) -> tuple[str, ...]:
     """Returns the task addresses to which a virtual IP's chain with these ``rules`` forwards, read from the map
     ``name``. Raises LookupError or ValueError if the chain is not in our form.
     """
-    counted, ((led,),) = rules[0], rules[1:]
-    target, there = led["dnat"]["addr"]["map"], choices[name]
-    if "counter" not in counted[1] or target["data"] != f"@{name}" or target["key"]["numgen"]["mod"] != len(there):
+    counting, ((forwarding,),) = rules[0], rules[1:]
+    target, tasks = forwarding["dnat"]["addr"]["map"], choices[name]
+    if (
+        "counter" not in counting[1]
+        or target["data"] != f"@{name}"
+        or target["key"]["numgen"]["mod"] != len(tasks)
+    ):
         raise ValueError(name)
-    return tuple(there[number] for number in range(len(there)))
+    return tuple(tasks[number] for number in range(len(tasks)))
 
 
 def withdrawn(have: VipTable, want: VipTable) -> frozenset[str]:
@@ -239,16 +273,16 @@ def can_wait(have: VipTable, want: VipTable) -> bool:
     )
 
 
-def gone(have: VipTable, want: VipTable, there: Collection[str]) -> frozenset[str]:
+def gone(have: VipTable, want: VipTable, live_addrs: Collection[str]) -> frozenset[str]:
     """Returns the addresses of ended tasks: those that a virtual IP has in ``have`` but not in ``want``, and that
-    are not in ``there``, the addresses of tasks that run or are ending.
+    are not in ``live_addrs``, the addresses of tasks that run or are ending.
     """
-    return frozenset(
-        addr
-        for vip, addrs in have.items()
-        for addr in addrs
-        if addr not in there and addr not in want.get(vip, ())
-    )
+    ended = set()
+    for vip, addrs in have.items():
+        for addr in addrs:
+            if addr not in live_addrs and addr not in want.get(vip, ()):
+                ended.add(addr)
+    return frozenset(ended)
 
 
 def is_stale(flow: Flow, vips: Collection[str], want: VipTable, lost: Collection[str] = ()) -> bool:

@@ -28,7 +28,7 @@ from pyswarm.overlay.etcd.model import EndpointEntry, EndpointKey, OverlayState,
 from pyswarm.overlay.kernelthread import KernelThread
 from pyswarm.overlay.passloop import PassLoop
 from pyswarm.overlay.types.findings import FAILED, vip_findings
-from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, carry_out
+from pyswarm.overlay.vips.batch import NO_FLOWS, ClientContainer, PairCache, TableJob, apply_batch
 from pyswarm.overlay.vips.namespace import Namespace
 from pyswarm.overlay.vips.plan import ReadyTasks, VipTable, can_wait, tables
 from pyswarm.overlay.vips.starts import EarlyLoader, ExpectedStart
@@ -89,11 +89,11 @@ class VipService:
         #: The containers that the next pass looks at. A container stays here until its table is up to date.
         self._due: set[str] = set()
         #: The sets of networks whose containers' tables lack only additional tasks, which can wait.
-        self._behind: set[frozenset[str]] = set()
+        self._pending_additions: set[frozenset[str]] = set()
         #: How often all tables were marked to be read again. A job that was created before the last time may have
         #: read its table too early.
-        self._doubts = 0
-        self._flows_complaint = ""
+        self._resync_count = 0
+        self._last_flows_error = ""
         self._state: OverlayState | None = None
         #: Network and address of the tasks of lost hosts.
         self._away: frozenset[tuple[str, str]] = frozenset()
@@ -156,7 +156,7 @@ class VipService:
         self._clients[client_id] = wanted
         self._due.add(client_id)
         if not pid:
-            self._expect()  # a pass may be running, and the container may start before the next
+            self._expect_starts()  # a pass may be running, and the container may start before the next
         self._passes.wake()
 
     def forget_client(self, client_id: str) -> None:
@@ -179,18 +179,20 @@ class VipService:
 
     def resync(self) -> None:
         """Requests a pass that reads all containers' tables of virtual IPs again, and repairs them."""
-        self._doubt()
+        self._mark_all_unknown()
         self._passes.wake()
 
     async def check(self) -> tuple[int, list[Finding]]:
         """Compares every container's table with its desired content, and repairs it. Returns how many virtual IPs
         were compared, and a finding for each table that cannot be repaired.
         """
-        self._doubt()
+        self._mark_all_unknown()
         await self._pass()
         held = sum(len(client.have or ()) for client in self._clients.values())
         return held, [
-            Finding("vip", FAILED, f"the table of {self._name(client_id)}: {client.complaint}", repaired=False)
+            Finding(
+                "vip", FAILED, f"the table of {self._task_name(client_id)}: {client.complaint}", repaired=False
+            )
             for client_id, client in self._clients.items()
             if client.complaint
         ]
@@ -203,9 +205,11 @@ class VipService:
         """Returns the sorted addresses of the registered containers that have no running process."""
         return tuple(sorted(addr for client in self._clients.values() if not client.pid for addr in client.addrs))
 
-    def _name(self, client_id: str) -> str:
+    def _task_name(self, client_id: str) -> str:
         """Returns the name of a container's task as users see it, or ``client_id`` if the task is not known."""
-        for endpoint in self._state.endpoints.values() if self._state is not None else ():
+        if self._state is None:
+            return client_id
+        for endpoint in self._state.endpoints.values():
             if endpoint.endpoint_id == client_id:
                 return endpoint_name(endpoint)
         return client_id
@@ -216,9 +220,9 @@ class VipService:
         """
         self._damages.wake()
 
-    def _doubt(self) -> None:
+    def _mark_all_unknown(self) -> None:
         """Marks every container's table as unknown, so that the next pass reads it again."""
-        self._doubts += 1
+        self._resync_count += 1
         self._due |= self._clients.keys()
         for client in self._clients.values():
             client.known = False
@@ -234,23 +238,23 @@ class VipService:
                 return
             self._follow(state)
             self._note_losses(state)
-            self._expect()
-            self._add_in_time()
+            self._expect_starts()
+            self._schedule_additions()
             jobs = self._jobs()
             # The addresses of all tasks that run or are ending.
-            there = frozenset(endpoint.addr for endpoint in state.endpoints.values()) if jobs else frozenset()
+            live_addrs = frozenset(endpoint.addr for endpoint in state.endpoints.values()) if jobs else frozenset()
             with self._seconds.time():
                 for first in range(0, len(jobs), BATCH):
                     batch = jobs[first : first + BATCH]
-                    await self._in_thread(batch, there)
+                    await self._in_thread(batch, live_addrs)
                     for job in batch:
                         self._take(job)
             if any(job.error or job.flows_error for job in jobs):
                 self._retries.wake()
             elif not self._due:
                 self._backoff.reset()
-                self._flows_complaint = ""
-            self._count()
+                self._last_flows_error = ""
+            self._update_gauges()
 
     async def _retry_later(self) -> None:
         self._failed_again.clear()
@@ -262,7 +266,9 @@ class VipService:
         """Computes the desired tables for ``state``. Marks the containers whose table has to change now as due,
         and notes the tables that only gain tasks and can wait.
         """
-        if self._wanted_by is state and all(self._clients[each].networks in self._wanted for each in self._due):
+        if self._wanted_by is state and all(
+            self._clients[client_id].networks in self._wanted for client_id in self._due
+        ):
             return
         before, self._wanted_by = self._wanted, state
         self._wanted = tables(state, (client.networks for client in self._clients.values()), self._ready)
@@ -270,9 +276,9 @@ class VipService:
             if networks in before and want == before[networks]:
                 self._wanted[networks] = before[networks]  # what is found for two tables is cached by identity
             elif networks in before and can_wait(before[networks], want):
-                self._behind.add(networks)
+                self._pending_additions.add(networks)
             else:
-                self._behind.discard(networks)
+                self._pending_additions.discard(networks)
                 self._due |= self._clients_on({networks})
 
     def _note_losses(self, state: OverlayState) -> None:
@@ -282,7 +288,9 @@ class VipService:
         suspect, or when it is told to stop.
         """
         vanished = {(key[0], addr) for key, addr in self._unready.items() if key not in state.endpoints}
-        self._unready = {key: each.addr for key, each in state.endpoints.items() if each.started is True}
+        self._unready = {
+            key: endpoint.addr for key, endpoint in state.endpoints.items() if endpoint.started is True
+        }
         for client_id, client in self._clients.items():
             lost, client.away = vanished | (self._away - client.away), self._away
             if addrs := {addr for network_id, addr in lost if network_id in client.networks}:
@@ -290,17 +298,17 @@ class VipService:
                 client.stale = vips.union(self._wanted[client.networks]), ended | addrs
                 self._due.add(client_id)
 
-    def _add_in_time(self) -> None:
+    def _schedule_additions(self) -> None:
         """Marks the containers whose tables lack only additional tasks as due, or schedules that for later if the
         rate limit demands a pause.
         """
-        if not self._behind:
+        if not self._pending_additions:
             return
         now_s = self._clock.monotonic()
         if self._pace.pause_s(now_s):
             self._additions.wake()
             return
-        behind, self._behind = self._clients_on(self._behind), set()
+        behind, self._pending_additions = self._clients_on(self._pending_additions), set()
         self._pace.worked(now_s, now_s + len(behind) * _ADDITION_S)
         self._due |= behind
 
@@ -326,41 +334,41 @@ class VipService:
                 self._due.remove(client_id)
                 self._on_loaded(client_id)
             else:
-                jobs.append(TableJob(client_id, client, want, self._doubts))
+                jobs.append(TableJob(client_id, client, want, self._resync_count))
         # Containers without a table come first, as the resolver holds back their DNS answers until the table is
         # loaded.
         return sorted(jobs, key=lambda job: job.client.have is not None)
 
-    def _expect(self) -> None:
+    def _expect_starts(self) -> None:
         """Tells `EarlyLoader` which containers are about to start, so that it loads their tables before they run.
         Containers whose table is empty or not computed yet are left out.
         """
-        self._starts.expect(
-            {
-                client_id: ExpectedStart(client.addrs, table)
-                for client_id, client in self._clients.items()
-                if not client.exists and (table := self._wanted.get(client.networks))
-            }
-        )
+        starts = {}
+        for client_id, client in self._clients.items():
+            if not client.exists and (table := self._wanted.get(client.networks)):
+                starts[client_id] = ExpectedStart(client.addrs, table)
+        self._starts.expect(starts)
 
     def _loaded_early(self, client_id: str, namespace: Namespace, have: VipTable) -> None:
         """Passes a table that `EarlyLoader` has loaded to the event loop. It is called in the loader's thread."""
         if self._loop is not None and not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._take_early, client_id, namespace, have)
+            self._loop.call_soon_threadsafe(self._record_early_load, client_id, namespace, have)
 
-    def _take_early(self, client_id: str, namespace: Namespace, have: VipTable) -> None:
+    def _record_early_load(self, client_id: str, namespace: Namespace, have: VipTable) -> None:
         client = self._clients.get(client_id)
         if client is not None and not client.exists:
             client.namespace, client.have, client.known = namespace, have, True
             self._due.add(client_id)
             self._passes.wake()
 
-    async def _in_thread(self, batch: Sequence[TableJob], there: frozenset[str]) -> None:
+    async def _in_thread(self, batch: Sequence[TableJob], live_addrs: frozenset[str]) -> None:
         """Runs a batch of jobs in the worker thread. Returns once the changes are applied, while the thread still
         closes the sockets.
         """
-        closing = ExitStack()
-        await self._thread.run(lambda: carry_out(batch, there, closing, self._starts.settle), closing.close)
+        exit_stack = ExitStack()
+        await self._thread.run(
+            lambda: apply_batch(batch, live_addrs, exit_stack, self._starts.cancel_and_wait), exit_stack.close
+        )
 
     def _take(self, job: TableJob) -> None:
         """Stores the result of a finished job in its container's record, and reports success, repairs and
@@ -373,7 +381,7 @@ class VipService:
             self._failed_again.set()
         before = client.have
         client.namespace, client.have = job.namespace, job.have
-        client.known = not job.error and job.doubts == self._doubts
+        client.known = not job.error and job.doubts == self._resync_count
         client.quiet_at = job.quiet_at
         if job.flows_error:
             client.stale = job.withdrawn or frozenset(job.want), job.lost
@@ -387,15 +395,15 @@ class VipService:
             self._on_loaded(job.client_id)
         if job.repaired:
             self._repairs.inc()
-            self._on_repaired(vip_findings(before or {}, job.seen, self._name(job.client_id)))
+            self._on_repaired(vip_findings(before or {}, job.seen, self._task_name(job.client_id)))
             log.warning("repaired a table of virtual IPs after an outside change", task=job.client_id)
         if job.error and job.error != client.complaint:
             log.info("a container's virtual IPs are not up to date", task=job.client_id, reason=job.error)
-        if job.flows_error and job.flows_error != self._flows_complaint:
-            self._flows_complaint = job.flows_error
+        if job.flows_error and job.flows_error != self._last_flows_error:
+            self._last_flows_error = job.flows_error
             log.warning("clients may stay with tasks that are gone", reason=job.flows_error)
         client.complaint = job.error
 
-    def _count(self) -> None:
+    def _update_gauges(self) -> None:
         self._tables.set(sum(1 for client in self._clients.values() if client.have))
         self._failing.set(sum(1 for client in self._clients.values() if client.complaint))

@@ -64,7 +64,7 @@ class EarlyLoader:
             self._expected = dict(starts)
             self._by_addr = {addr: client_id for client_id, start in starts.items() for addr in start.addrs}
 
-    def settle(self, client_id: str) -> None:
+    def cancel_and_wait(self, client_id: str) -> None:
         """Cancels the early loading of a container's table. If the table is just being loaded, blocks until that
         has finished.
         """
@@ -79,23 +79,23 @@ class EarlyLoader:
             if start is None:
                 return
             self._loading = client_id
-        closing = ExitStack()
+        exit_stack = ExitStack()
         try:
             path = namespace.find_path()
             if path is not None:
-                self._on_loaded(client_id, _load(path, start, closing), start.want)
+                self._on_loaded(client_id, _load(path, start, exit_stack), start.want)
         except NamespaceGone:
             pass  # the namespace was removed again
         finally:
-            self._closer.submit(closing.close)
+            self._closer.submit(exit_stack.close)
             with self._turn:
                 self._loading = ""
                 self._turn.notify_all()
 
 
-def _load(path: str, start: ExpectedStart, closing: ExitStack) -> Namespace:
+def _load(path: str, start: ExpectedStart, exit_stack: ExitStack) -> Namespace:
     namespace = Namespace(path, start.addrs)
-    namespace.bring(start.want, None, VipMessages(), closing)
+    namespace.bring(start.want, None, VipMessages(), exit_stack)
     # If the container was faster, it may already have sent packets to virtual IPs, which were lost.
-    namespace.forget_early(start.want, closing)
+    namespace.forget_early(start.want, exit_stack)
     return namespace

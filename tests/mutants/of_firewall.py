@@ -25,7 +25,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "admins-firewall-rule-is-overridden",
         "a rule that the admin puts before ours wins",
         "additions",
-        " and each.label(chain) not in present",
+        " and opening.label(chain) not in present",
         "",
         f"{_FIREWALL}::test_a_rule_before_ours_wins_and_is_reported",
     ),

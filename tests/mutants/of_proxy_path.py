@@ -27,7 +27,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "proxy-rules-end-with-the-last-domain",
         "a connection to an encrypted task stays confined after the last domain is removed",
-        "_published",
+        "_mesh_without_guard",
         "if has_proxy or names.ENCRYPTED_DEVICE in transports:",
         "if has_proxy:",
         "test_mesh_proxy.py::test_the_rules_outlast_the_last_domain_only_with_encryption",

@@ -66,7 +66,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "websocket-extends-the-drain",
         "a withdrawn task does not wait for its WebSockets",
-        "_tasks",
+        "_tasks_frontend",
         "status 101",
         "status 102",
         f"{_CHANGES}::test_a_task_drains_until_its_requests_have_ended_but_not_its_websockets",

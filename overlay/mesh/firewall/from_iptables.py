@@ -33,7 +33,7 @@ def base_chains(program: str, saved: str) -> list[BaseChain]:
         if line.startswith("-A "):
             name, _, text = line.removeprefix("-A ").partition(" ")
             rules.setdefault(name, []).append(_rule(text, policies))
-    chains = {name: tuple(each) for name, each in rules.items()}
+    chains = {name: tuple(chain_rules) for name, chain_rules in rules.items()}
     return [
         BaseChain(program, "filter", name, hook, _ACTIONS[policies[name]], chains)
         for name, hook in _HOOKS.items()
@@ -70,7 +70,7 @@ def _match(option: str, text: str, is_negated: bool) -> Match:
     """
     try:
         field = _FIELDS[option]
-        return Match(field, tuple(_value(field, each) for each in text.split(",")), is_negated)
+        return Match(field, tuple(_value(field, item) for item in text.split(",")), is_negated)
     except (KeyError, ValueError):
         return UNKNOWN
 

@@ -49,16 +49,16 @@ def base_chains(listing: Sequence[Json]) -> list[BaseChain]:
     if "dormant" in flags:
         return []
     # A terse listing has no elements.
-    sets = {f"@{each['name']}": {"set": each["elem"]} for each in listed("set", "map") if "elem" in each}
+    sets = {f"@{named['name']}": {"set": named["elem"]} for named in listed("set", "map") if "elem" in named}
     rules: dict[str, list[Rule]] = {}
     for rule in listed("rule"):
         rules.setdefault(rule["chain"], []).extend(_rules(rule, sets))
-    chains = {name: tuple(each) for name, each in rules.items()}
+    chains = {name: tuple(chain_rules) for name, chain_rules in rules.items()}
     name = f"{table['family']} {table['name']}"
     return [
-        BaseChain("nft", name, each["name"], each["hook"], _ACTIONS[each["policy"]], chains, "owner" in flags)
-        for each in listed("chain")
-        if is_filter(each)
+        BaseChain("nft", name, chain["name"], chain["hook"], _ACTIONS[chain["policy"]], chains, "owner" in flags)
+        for chain in listed("chain")
+        if is_filter(chain)
     ]
 
 
@@ -70,7 +70,7 @@ def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
     """
     matches: list[Match] = []
 
-    def ending(verdict: Json, *more: Match) -> Rule:
+    def rule_with_verdict(verdict: Json, *more: Match) -> Rule:
         ((kind, body),) = verdict.items()
         target = body["target"] if kind in ("jump", "goto") else ""
         return Rule((*matches, *more), _ACTIONS[kind], target, rule.get("comment", ""), rule["handle"])
@@ -79,14 +79,14 @@ def _rules(rule: Json, sets: Json) -> Iterator[Rule]:
         body: Any
         kind, body = next(iter(statement.items())) if isinstance(statement, dict) else ("", {})
         if kind in _ACTIONS:
-            yield ending(statement)
+            yield rule_with_verdict(statement)
         elif kind == "match":
             matches += _matches(body["left"], body["op"], body["right"], sets)
         elif kind == "vmap" and isinstance(data := _resolved(body["data"], sets), dict):
             for key, verdict in data["set"]:
-                yield ending(verdict, *_matches(body["key"], "==", key, sets))
+                yield rule_with_verdict(verdict, *_matches(body["key"], "==", key, sets))
         elif kind == "vmap" or (kind == "xt" and (body or {}).get("type") != "match"):
-            yield from (ending({verdict: None}, UNKNOWN) for verdict in ("accept", "drop"))
+            yield from (rule_with_verdict({verdict: None}, UNKNOWN) for verdict in ("accept", "drop"))
         elif kind == "limit" and isinstance(body, dict):
             if body.get("inv"):
                 return  # The rule applies only to packets above a rate limit.

@@ -68,8 +68,10 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
     for program in _iptables_programs():
         with found.attempt():
             saved = saved_rules(program)
-            found.chains += (chains := from_iptables.base_chains(program, saved))
-            of_iptables |= {("ip filter", chain.name) for chain in chains if "(nf_tables)" in saved}
+            chains = from_iptables.base_chains(program, saved)
+            found.chains += chains
+            if "(nf_tables)" in saved:
+                of_iptables |= {("ip filter", chain.name) for chain in chains}
     with found.attempt():
         found.is_unreadable = is_unreadable("filter")
     listed = []
@@ -82,7 +84,7 @@ def read_firewalls(*, with_sets: bool = False) -> Firewalls:
     } - of_iptables
     for table in sorted({table for table, _ in native}):
         with found.attempt():
-            found.chains += [chain for chain in _table(table, with_sets) if (table, chain.name) in native]
+            found.chains += [chain for chain in _read_nft_table(table, with_sets) if (table, chain.name) in native]
     return found
 
 
@@ -97,7 +99,7 @@ def _iptables_programs() -> Iterator[str]:
             yield program
 
 
-def _table(table: str, with_sets: bool) -> list[BaseChain]:
+def _read_nft_table(table: str, with_sets: bool) -> list[BaseChain]:
     """Reads one nftables table and returns its base chains that filter IPv4. Raises OverlayError.
 
     It runs the ``nft`` program, because libnftables would keep the other threads of this process waiting.

@@ -108,7 +108,7 @@ def _openings() -> Iterator[Opening]:
     )
 
 
-def _replication_opening(hook: Hook, way: Literal["i", "o"]) -> Opening:
+def _replication_opening(hook: Hook, direction: Literal["i", "o"]) -> Opening:
     """Returns the rule that accepts all incoming (``"i"``) or outgoing (``"o"``) traffic of the replication
     device. The device's own nftables table decides what may really pass.
     """
@@ -117,9 +117,9 @@ def _replication_opening(hook: Hook, way: Literal["i", "o"]) -> Opening:
     return Opening(
         hook,
         "the replication of synchronous volumes",
-        {**packet, "iif" if way == "i" else "oif": (device,)},
-        f"-{way} {device}",
-        f'{way}ifname "{device}"',
+        {**packet, "iif" if direction == "i" else "oif": (device,)},
+        f"-{direction} {device}",
+        f'{direction}ifname "{device}"',
         "replication",
     )
 
@@ -133,16 +133,17 @@ def additions(chain: BaseChain, *, replicates: bool = False) -> list[str]:
     the chain may drop. ``replicates`` says that the host has the replication device for synchronous volumes.
     """
     present = {rule.label for rule in chain.chains.get(chain.name, ())}
-    return [
-        _insertion(chain, each)
-        for each in (_WITH_REPLICATION if replicates else _OPENINGS)
-        if each.hook == chain.hook and each.label(chain) not in present and may_drop(chain, each.packet)
-    ]
+    commands = []
+    for opening in _WITH_REPLICATION if replicates else _OPENINGS:
+        is_missing = opening.hook == chain.hook and opening.label(chain) not in present
+        if is_missing and may_drop(chain, opening.packet):
+            commands.append(_insertion(chain, opening))
+    return commands
 
 
 def removals(chain: BaseChain) -> list[str]:
     """Returns the nft or iptables commands that remove pyswarm's rules from ``chain``."""
-    labels = {each.label(chain) for each in _WITH_REPLICATION if each.hook == chain.hook}
+    labels = {opening.label(chain) for opening in _WITH_REPLICATION if opening.hook == chain.hook}
     ours = [rule for rule in chain.chains.get(chain.name, ()) if rule.label in labels]
     if chain.program == "nft":
         return [f"delete rule {chain.table} {chain.name} handle {rule.handle}" for rule in ours]
@@ -151,11 +152,11 @@ def removals(chain: BaseChain) -> list[str]:
 
 def _insertion(chain: BaseChain, opening: Opening) -> str:
     if chain.program == "nft":
-        return f'{_accept(chain, opening.nftables, "")} comment "{opening.label(chain)}"'
-    return _accept(chain, "", opening.iptables)
+        return f'{_accept_command(chain, opening.nftables, "")} comment "{opening.label(chain)}"'
+    return _accept_command(chain, "", opening.iptables)
 
 
-def _accept(chain: BaseChain, nftables: str, iptables: str) -> str:
+def _accept_command(chain: BaseChain, nftables: str, iptables: str) -> str:
     """Returns the command that inserts an accept rule at the top of ``chain``, with the matches in ``nftables`` or
     in ``iptables``, whichever manages the chain.
     """
@@ -187,11 +188,10 @@ def _remedy(chain: BaseChain, commands: Sequence[str]) -> str:
     """
     if chain.is_owned:
         return "allow that in the program that owns the table"
-    # The shell would remove the quotes around a name, and expand its star.
-    quoted = (
-        each.replace('"', '\\"').replace("*", "\\*") if chain.program == "nft" else each for each in commands
-    )
-    script = "; ".join(f"{chain.program} {each}" for each in quoted)
+    if chain.program == "nft":
+        # The shell would remove the quotes around a name, and expand its star.
+        commands = [command.replace('"', '\\"').replace("*", "\\*") for command in commands]
+    script = "; ".join(f"{chain.program} {command}" for command in commands)
     return f"run '{script}', and add that to the rules that are loaded at boot"
 
 
@@ -201,21 +201,23 @@ def local_blocks(chains: Sequence[BaseChain], *, replicates: bool = False) -> It
     """
     openings = _WITH_REPLICATION if replicates else _OPENINGS
     for chain in chains:
-        if shut := [each for each in openings if each.hook == chain.hook and _is_shut(chain, each)]:
-            purposes = " and ".join(dict.fromkeys(each.purpose for each in shut))
+        if blocked := [
+            opening for opening in openings if opening.hook == chain.hook and _is_blocked(chain, opening)
+        ]:
+            purposes = " and ".join(dict.fromkeys(opening.purpose for opening in blocked))
             yield BlockedTraffic(
-                f"{chain} drops {purposes}", _remedy(chain, [_insertion(chain, each) for each in shut])
+                f"{chain} drops {purposes}", _remedy(chain, [_insertion(chain, opening) for opening in blocked])
             )
 
 
-def _is_shut(chain: BaseChain, opening: Opening) -> bool:
+def _is_blocked(chain: BaseChain, opening: Opening) -> bool:
     """Returns whether ``chain`` certainly drops the traffic that ``opening`` is meant to accept, on at least one
     of its input devices if it names any. Always false for ``docker_gwbridge``.
     """
     devices = opening.packet.get("iif", ())
     packets: list[Packet] = [{**opening.packet, "iif": (device,)} for device in devices]
     # Few hosts have the bridge of Docker's own swarm, and it may serve something else.
-    return "docker_gwbridge" not in devices and any(drops(chain, each) for each in packets or [opening.packet])
+    return "docker_gwbridge" not in devices and any(drops(chain, packet) for packet in packets or [opening.packet])
 
 
 def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> Iterator[BlockedTraffic]:
@@ -227,17 +229,19 @@ def forward_blocks(chains: Sequence[BaseChain], interfaces: Sequence[str]) -> It
         "containers' connections to the outside": {**_NEW, "iif": inside, "oif": outside},
         "connections to published ports": {**_NEW, "iif": outside, "oif": inside, "state": ("new", "dnat")},
     }
-    # Where the engine has its own chains, it adds the rules that each new bridge needs.
-    for chain in (each for each in chains if each.hook == "forward" and not _has_engine_rules(each)):
-        if shut := [purpose for purpose, packet in packets.items() if drops(chain, packet)]:
+    for chain in chains:
+        # Where the engine has its own chains, it adds the rules that each new bridge needs.
+        if chain.hook != "forward" or _has_engine_rules(chain):
+            continue
+        if blocked := [purpose for purpose, packet in packets.items() if drops(chain, packet)]:
             # The guard's table and the engine's rules still decide what may enter these bridges.
             commands = [
-                _accept(chain, f'{way}ifname "{prefix}*"', f"-{way} {prefix}+")
+                _accept_command(chain, f'{direction}ifname "{prefix}*"', f"-{direction} {prefix}+")
                 for prefix in CONTAINER_BRIDGES
-                for way in "io"
+                for direction in "io"
             ]
             yield BlockedTraffic(
-                f"{chain} drops {' and '.join(shut)}", _remedy(chain, commands), len(shut) == len(packets)
+                f"{chain} drops {' and '.join(blocked)}", _remedy(chain, commands), len(blocked) == len(packets)
             )
 
 
@@ -269,7 +273,7 @@ def port_blocks(
     """
 
     def closed_in(chain: BaseChain) -> list[RequiredPort]:
-        return [port for port in ports if any(drops(chain, each) for each in _packets(port, interfaces))]
+        return [port for port in ports if any(drops(chain, packet) for packet in _packets(port, interfaces))]
 
     for chain in chains:
         if chain.hook != "input" or not (closed := closed_in(chain)):
@@ -309,4 +313,6 @@ def _port_rules(chain: BaseChain, ports: Sequence[RequiredPort]) -> Iterator[str
     for protocol in ("tcp", "udp"):
         if numbers := ",".join(str(port.number) for port in ports if port.protocol == protocol):
             elements = f"{{ {numbers.replace(',', ', ')} }}"
-            yield _accept(chain, f"{protocol} dport {elements}", f"-p {protocol} -m multiport --dports {numbers}")
+            yield _accept_command(
+                chain, f"{protocol} dport {elements}", f"-p {protocol} -m multiport --dports {numbers}"
+            )

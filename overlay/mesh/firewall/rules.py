@@ -134,7 +134,9 @@ def _matches(match: Match, packet: Packet) -> bool | None:
     if match.field in packet:
         results = {any(_has(wanted, value) for wanted in match.values) for value in packet[match.field]}
         return results.pop() != match.is_negated if len(results) == 1 else None
-    is_loopback = all(isinstance(each, range) and each[0] in _LOOPBACK for each in match.values)
+    is_loopback = all(
+        isinstance(wanted_range, range) and wanted_range[0] in _LOOPBACK for wanted_range in match.values
+    )
     return match.is_negated if match.field in ("saddr", "daddr") and is_loopback else None
 
 

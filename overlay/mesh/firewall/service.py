@@ -73,7 +73,8 @@ class HostFirewall:
                 *plan.local_blocks(found.chains, replicates=replicates),
                 *plan.forward_blocks(found.chains, outer_interfaces()),
             )
-            blocks += (plan.UNREADABLE_FILTER,) if found.is_unreadable else ()
+            if found.is_unreadable:
+                blocks += (plan.UNREADABLE_FILTER,)
             faults = tuple(block.text for block in blocks if block.is_fault)
             if faults and faults != self.faults:
                 log.warning("the host's firewall blocks containers; run 'pyswarm doctor'", faults=faults)
