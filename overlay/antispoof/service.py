@@ -133,7 +133,9 @@ class AntiSpoofing:
             self._passes.wake()
 
     def forget_client(self, client_id: str) -> None:
-        """Forgets a container; an unknown one is ignored."""
+        """Removes a container from those known to anti-spoofing, and requests a pass. An unknown container is
+        ignored.
+        """
         if client_id in self._senders:
             self._senders = {id_: sender for id_, sender in self._senders.items() if id_ != client_id}
             self._passes.wake()

@@ -231,7 +231,9 @@ class ClusterNames:
         return None
 
     def _stack_at(self, addrs: Collection[str], networks: frozenset[str]) -> str:
-        """Returns the isolated stack of the container with these addresses; empty if it is in none."""
+        """Returns the name of the isolated stack (a stack of a limited operator) that the container with these
+        addresses belongs to, or an empty string if there is none.
+        """
         for addr in addrs:
             for endpoint in self._endpoints[_reverse_name(addr)]:
                 if endpoint.addr == addr and endpoint.network_id in networks:
@@ -320,7 +322,9 @@ def _container_name(endpoint: EndpointEntry) -> str:
 
 
 def _is_valid(name: str) -> bool:
-    """Whether a name fits into a DNS message. The engine allows longer ones."""
+    """Returns whether a name is short enough for a DNS message, and has no empty label. The engine allows longer
+    names.
+    """
     encoded = name.encode()
     labels_fit = all(0 < len(label) <= _MAX_LABEL_BYTES for label in encoded.split(b"."))
     return labels_fit and len(encoded) <= _MAX_NAME_BYTES

@@ -188,7 +188,7 @@ def rcode_of(packet: bytes) -> int:
 
 
 def has_records(packet: bytes) -> bool:
-    """Whether a response has anything in its answer section."""
+    """Returns whether a DNS response has any record in its answer section."""
     return packet[6:8] != b"\0\0"
 
 

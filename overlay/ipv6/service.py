@@ -44,7 +44,9 @@ class Ipv6Relays:
         self.faults: tuple[str, ...] = ()
 
     def start(self) -> None:
-        """Takes over the relays of an earlier daemon, and starts the passes."""
+        """Takes over the relay processes of an earlier daemon, and starts the background loop that starts and
+        stops relays.
+        """
         self._processes.adopt()
         self._passes.start()
 

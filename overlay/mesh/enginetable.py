@@ -53,8 +53,9 @@ def let_pass(wanted: bool, *, encrypted: bool = False) -> tuple[int, bool]:
 
 
 def plan(chain: Sequence[Mapping[str, Any]], wanted: Sequence[str]) -> list[str]:
-    """Returns the commands that put ``wanted`` first in the engine's chain, and remove all other rules of ours.
-    Pure."""
+    """Returns the nft commands that put the ``wanted`` rules first in the engine's forward chain, and remove all
+    other rules of ours. ``chain`` is that chain's JSON listing. Pure.
+    """
     rules = [entry["rule"] for entry in chain if "rule" in entry]
     ours = [rule for rule in rules if str(rule.get("comment", "")).startswith(_MARK)]
     comments = [f"{_MARK} {number}" for number in range(len(wanted))]

@@ -34,7 +34,7 @@ class StaleFlows:
 
     @property
     def is_pending(self) -> bool:
-        """Whether searches are queued or running."""
+        """Whether searches for stale flows are queued or running."""
         return self._done < self._queued
 
     def expect(self, targets: FlowTargets) -> None:

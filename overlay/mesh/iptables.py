@@ -133,7 +133,9 @@ def saved_rules(program: str = _PROGRAM) -> str:
 
 
 def is_unreadable(table: str, program: str = _PROGRAM) -> bool:
-    """Whether a table has rules that nft has made and iptables cannot read. Blocking. Raises OverlayError."""
+    """Returns whether a table has rules that nft has made and iptables cannot read. Blocking. Raises
+    OverlayError.
+    """
     if shutil.which(f"{program}-save") is None:
         return False
     done = _run(f"{program}-save", "-t", table)

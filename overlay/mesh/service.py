@@ -28,7 +28,9 @@ class MeshService:
         self.last = MeshOutcome()
 
     def set_egress_addr(self, client_id: str, egress_addr: str) -> bool:
-        """Sets the address of a local container on the egress bridge; returns whether it is new."""
+        """Records the address of a local container on the egress bridge, for the next pass. Returns whether the
+        address is new or has changed.
+        """
         known = self._egress_addrs.get(client_id)
         self._egress_addrs[client_id] = egress_addr
         return known != egress_addr

@@ -66,7 +66,7 @@ class Namespace:
         return cls(f"/proc/{pid}/ns/net", addrs)
 
     def has_process(self, pid: int) -> bool:
-        """Whether this is the namespace of process ``pid``."""
+        """Returns whether process ``pid`` is in this network namespace."""
         try:
             return os.stat(f"/proc/{pid}/ns/net").st_ino == self._inode
         except OSError:
