@@ -291,7 +291,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "end-unseen-in-an-update",
         "a held task goes on once the one before it has ended, also while its service is updated",
-        "Orchestrator._matters",
+        "Orchestrator._status_change_matters",
         "            return new.is_wanted or is_awaited or not is_active(service)\n",
         "            return new.is_wanted or not is_active(service)\n",
         f"{UPDATES}::test_a_rolling_update_replaces_one_task_at_a_time",
@@ -299,9 +299,9 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "placement-of-the-next-unseen",
         "what may still run on a lost node is replaced once another node has taken the next task",
-        "Orchestrator._matters",
-        "            return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(new))\n",
-        "            return False\n",
+        "Orchestrator._placement_matters",
+        "        return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(task))\n",
+        "        return False\n",
         f"{LOST_NODES}::test_a_task_that_fits_few_nodes_is_replaced_once_another_one_has_taken_the_next",
     ),
     safeguard(

@@ -33,7 +33,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "surge-unbounded",
         "no more tasks are replaced at once than the update's parallelism",
-        "plan_update",
+        "_replace_next_slots",
         "    for slot in due[: max(capacity, 0)]:\n",
         "    for slot in due:\n",
         f"{GLOBAL}::test_an_update_goes_from_node_to_node",
@@ -49,7 +49,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "half-way-last",
         "an update first goes on with what the one before left half-way",
-        "plan_update",
+        "_replace_next_slots",
         "    due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))\n",
         "    due.sort(key=lambda slot: slot.order)\n",
         f"{UPDATE_PLANS}::test_slots_that_an_earlier_update_left_half_way_come_first",
@@ -145,7 +145,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "updated-beside-its-job",
         "an update waits for a job that runs again",
-        "plan_update",
+        "_replace_next_slots",
         " if not planning.update_waits_for or (planning.waits_for and not slot.is_running)]\n",
         " if not (planning.waits_for and slot.is_running)]\n",
         f"{DEPENDENCIES}::test_an_update_waits_for_a_job_that_runs_again",
@@ -169,7 +169,7 @@ MUTANTS: tuple[Mutant, ...] = (
     safeguard(
         "no-place-beside",
         "a task without a place beside the one it replaces comes after it",
-        "plan_update",
+        "_replace_next_slots",
         "        _replace(planning, slot, start_first=beside and planning.room.take())\n",
         "        _replace(planning, slot, start_first=beside)\n",
         UPDATE_PLANS,

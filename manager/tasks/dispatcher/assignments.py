@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility import features
 from pyswarm.common.compatibility.node_formats import read_by
 from pyswarm.common.docker.secrets_configs import FileKey, file_keys
-from pyswarm.common.types import Network, NetworkTransport, Task, TaskState
+from pyswarm.common.types import Config, Network, NetworkTransport, Secret, Task, TaskState
 from pyswarm.manager.access.registries import awaits_image, with_login
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.consensus.state.references import file_content
@@ -119,13 +119,13 @@ class AssignmentSet:
         needed = {key for keys in self.files_of.values() for key in keys}
         node = view.nodes.get(self.node_id)
         fills_in = node is not None and read_by(node.description) >= features.TEMPLATED_FILES
-        stored = {
-            (kind, id): replace(obj, deployed_digest=b"")
-            for kind, id in needed
+        stored: dict[FileKey, Secret | Config] = {}
+        for kind, file_id in needed:
+            file = file_content(view, kind, file_id)
             # An agent that does not support templates would give its task the raw template, so it gets no such
             # files.
-            if (obj := file_content(view, kind, id)) is not None and (fills_in or obj.spec.templating is None)
-        }
+            if file is not None and (fills_in or file.spec.templating is None):
+                stored[kind, file_id] = replace(file, deployed_digest=b"")
         updates = [AssignmentChange(*key, stored[key]) for key in sorted(stored.keys() - self.files)]
         removals = [AssignmentChange(*key, None) for key in sorted(self.files - stored.keys())]
         self.files = set(stored)

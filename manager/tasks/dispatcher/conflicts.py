@@ -67,8 +67,9 @@ class Conflicts:
     def report(self, node_id: str, addr: str, hostname: str) -> None:
         """Records that a host which was refused as a clone of this node is still running."""
         host = RefusedHost(one_line(addr, _MAX_CHARS), one_line(hostname, _MAX_CHARS))
-        others = [entry for entry in self._reported_s.get(node_id, {}).items() if entry[0] != host]
-        self._reported_s[node_id] = dict([*others, (host, self._clock.monotonic())][-_MAX_PER_NODE:])
+        reports = [(other, at_s) for other, at_s in self._reported_s.get(node_id, {}).items() if other != host]
+        reports.append((host, self._clock.monotonic()))
+        self._reported_s[node_id] = dict(reports[-_MAX_PER_NODE:])
 
     def refused(self) -> Mapping[str, list[RefusedHost]]:
         """Returns the refused hosts that have reported recently, by the ID of the node whose clone they are."""

@@ -22,13 +22,14 @@ def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[Task
     A MAC address that belongs to another task on the network is ignored, because this task's host would receive
     the other task's traffic.
     """
-    return tuple(
-        replace(attached, mac=mac)
-        if (mac := macs.get(attached.network_id, attached.mac)) != attached.mac
-        and not _is_others(view, task, attached, mac)
-        else attached
-        for attached in task.networks
-    )
+    networks = []
+    for attached in task.networks:
+        mac = macs.get(attached.network_id, attached.mac)
+        if mac != attached.mac and not _is_others(view, task, attached, mac):
+            networks.append(replace(attached, mac=mac))
+        else:
+            networks.append(attached)
+    return tuple(networks)
 
 
 def _is_others(view: View, task: Task, attached: TaskNetwork, mac: str) -> bool:
@@ -37,8 +38,10 @@ def _is_others(view: View, task: Task, attached: TaskNetwork, mac: str) -> bool:
     Also returns True if the network no longer exists.
     """
     network = view.networks.get(attached.network_id)
-    if network is None or mac == mac_of(attached.addr):
-        return network is None
+    if network is None:
+        return True
+    if mac == mac_of(attached.addr):
+        return False
     addr = planned_for(mac)
     if addr is not None and addr in IPv4Network(network.subnet):
         return True

@@ -100,8 +100,9 @@ class Router:
         session = self._sessions.get(node.id)
         if session is not None and session.feed is not None and is_proxy_host(old) != is_proxy_host(new):
             session.feed.proxy_changed()
-        statuses = [each.manager_status if each is not None else None for each in (old, new)]
-        if statuses[0] != statuses[1]:  # both are None for a worker, which other nodes need not know
+        old_status = old.manager_status if old is not None else None
+        new_status = new.manager_status if new is not None else None
+        if old_status != new_status:  # both are None for a worker, which other nodes need not know
             self._notify_all()
         elif session is not None:
             session.message_ready.set()

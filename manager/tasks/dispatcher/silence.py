@@ -126,12 +126,11 @@ class SilenceWatch:
                 self._liveness.expect(node.id, now_s, self._period_s(), ADMISSION_GRACE_S)
         verdicts = self._liveness.verdicts(now_s)
         lost = {node_id for node_id, verdict in verdicts.items() if verdict is LivenessVerdict.LOST}
-        if overdue := {
-            each
-            for each, verdict in verdicts.items()
-            if verdict in (LivenessVerdict.SUSPECT, LivenessVerdict.UNDECIDED)
-        }:
-            # Such a primary's writes are frozen until it is heard, so waiting for it would keep nothing running.
+        overdue_verdicts = (LivenessVerdict.SUSPECT, LivenessVerdict.UNDECIDED)
+        overdue = {node_id for node_id, verdict in verdicts.items() if verdict in overdue_verdicts}
+        if overdue:
+            # A primary that has lost its synchronous standby cannot write until it is heard again, so waiting
+            # for it would keep nothing running.
             lost |= overdue.intersection(self._lost_primaries())
         for node_id in lost:
             self._liveness.give_up(node_id)

@@ -215,14 +215,17 @@ def _generic_resources(resources: tuple[GenericResource, ...]) -> tuple[GenericR
         raise InvalidArgument(
             f"the node has {len(resources)} generic resources, at most {MAX_GENERIC_RESOURCES} are allowed"
         )
-    for resource in resources:
-        named, counted = resource.named_resource_spec, resource.discrete_resource_spec
-        words = (named.kind, named.value) if named is not None else (counted.kind,) if counted is not None else ()
-        if (named is None) == (counted is None) or not all(_is_word(word) for word in words):
-            raise InvalidArgument("the node's description has an impossible generic resource")
-        if counted is not None and not 0 <= counted.value < 2**63:
-            raise InvalidArgument("the node's description has an impossible generic resource")
+    if not all(map(_is_valid_resource, resources)):
+        raise InvalidArgument("the node's description has an impossible generic resource")
     return tuple(dict.fromkeys(resources))
+
+
+def _is_valid_resource(resource: GenericResource) -> bool:
+    """Returns whether a generic resource is either named or counted, but not both, and has valid values."""
+    named, counted = resource.named_resource_spec, resource.discrete_resource_spec
+    if named is not None:
+        return counted is None and _is_word(named.kind) and _is_word(named.value)
+    return counted is not None and _is_word(counted.kind) and 0 <= counted.value < 2**63
 
 
 def _is_word(text: str) -> bool:

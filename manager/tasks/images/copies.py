@@ -292,7 +292,8 @@ class _Search:
             answered = (node_id for node_id in unasked if not isinstance(answers.failed.get(node_id), Unavailable))
             known.update(dict.fromkeys(answered))
             known.update((copy.node_id, copy) for copy in _copies(answers.replies, self._store.view.nodes))
-        return [copy for node_id in node_ids if (copy := known.get(node_id)) is not None and copy.key]
+        copies = (known.get(node_id) for node_id in node_ids)
+        return [copy for copy in copies if copy is not None and copy.key]
 
     def has_answered(self, node_id: str) -> bool:
         """Returns whether the node has answered the query for the image's name."""

@@ -90,14 +90,14 @@ def records(
     tags = dict(known_tags)
     for node_id in sorted(inventories):
         if nodes[node_id].manager_status is not None:
-            tags |= {i.key: found for i in inventories[node_id].images if (found := source_tags_in(i.names))}
-    return {
-        node_id: tuple(
-            NodeImage(key=key, source_tags=tags.get(key, ()))
-            for key in sorted({image.key for image in inventory.images if image.key in keys})
-        )
-        for node_id, inventory in inventories.items()
-    }
+            for image in inventories[node_id].images:
+                if found := source_tags_in(image.names):
+                    tags[image.key] = found
+    recorded = {}
+    for node_id, inventory in inventories.items():
+        own_keys = {image.key for image in inventory.images if image.key in keys}
+        recorded[node_id] = tuple(NodeImage(key=key, source_tags=tags.get(key, ())) for key in sorted(own_keys))
+    return recorded
 
 
 def missing_keys(
@@ -200,7 +200,8 @@ class _Planner:
 
         If it has failed on all candidates, these failures are reported in the plan instead.
         """
-        states = {node_id: each.state for node_id, each in self._arrivals.get(image.key or image.name, {}).items()}
+        arrivals = self._arrivals.get(image.key or image.name, {})
+        states = {node_id: arrival.state for node_id, arrival in arrivals.items()}
         coming = [node_id for node_id in candidates if states.get(node_id) == COMING]
         untried = [node_id for node_id in candidates if states.get(node_id) != FAILED]
         for node_id in coming or untried[:1] or candidates:

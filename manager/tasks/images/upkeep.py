@@ -119,8 +119,10 @@ class ImageUpkeep:
         view = self._store.view
         nodes = {node.id: node for node in view.nodes.values()}
         demands = [d for d in _demands(view) if service_names is None or d.spec.name in service_names]
-        demands += _for_rollbacks(view, demands) if service_names is None else ()
-        plan = plan_copies(demands, nodes, {n: each for n, each in inventories.items() if n in nodes})
+        if service_names is None:
+            demands += _for_rollbacks(view, demands)
+        of_known_nodes = {node_id: inventory for node_id, inventory in inventories.items() if node_id in nodes}
+        plan = plan_copies(demands, nodes, of_known_nodes)
         await self._queries.ask_all(FETCH_IMAGES, plan.orders)
         return plan
 
@@ -135,11 +137,10 @@ class ImageUpkeep:
         needed = set[str]().union(*(needed_as(name, key) for name, key in set(_in_use(self._store.view))))
         recorded = (needed_as(spec.image, spec.pyswarm.image_key) for spec in recorded_specs(self._store.view))
         wanted = needed.union(*recorded)
-        orders = {
-            node_id: ids
-            for node_id, each in inventories.items()
-            if (ids := removable(each, needed if each.is_low_on_space else wanted))
-        }
+        orders = {}
+        for node_id, inventory in inventories.items():
+            if image_ids := removable(inventory, needed if inventory.is_low_on_space else wanted):
+                orders[node_id] = image_ids
         await self._queries.ask_all(REMOVE_IMAGES, orders, _REMOVE_EXTRA_S)
 
 

@@ -40,8 +40,10 @@ def ended_unasked(task: Task) -> bool:
 def end_of(task: Task) -> str:
     """Describes how a task ended, as in ``task ID failed: non-zero exit (1)``."""
     status = task.status
-    said = (status.err or "").removeprefix("task: ")
-    return f"task {task.id} {status.state.value}{': ' + said if said else ''}"[:MAX_DETAIL_CHARS]
+    text = f"task {task.id} {status.state.value}"
+    if error := (status.err or "").removeprefix("task: "):
+        text += f": {error}"
+    return text[:MAX_DETAIL_CHARS]
 
 
 def _differing(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:

@@ -50,14 +50,15 @@ def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None
     The drain waits for each running task without data, until that task has ended or is well past its stop grace
     period. It does not wait for a sidecar, which ends with the task whose network it shares.
     """
-    return any(
-        task.status.state is TaskState.RUNNING
-        and not task.network_container
-        and (service := service_of(task.service_id)) is not None
-        and not stops_last(service, task)
-        and (task.is_wanted or abs(now_s - told_to_end_at(task).timestamp()) < task.stop_timeout_s + _END_MARGIN_S)
-        for task in tasks
-    )
+    for task in tasks:
+        if task.status.state is not TaskState.RUNNING or task.network_container:
+            continue
+        service = service_of(task.service_id)
+        if service is None or stops_last(service, task):
+            continue
+        if task.is_wanted or abs(now_s - told_to_end_at(task).timestamp()) < task.stop_timeout_s + _END_MARGIN_S:
+            return True
+    return False
 
 
 def patience_s(service: Service, old: Task, new: Task) -> float:

@@ -87,7 +87,8 @@ class VersionFollower(StoreLoop):
             found = due_for(view, service) if service is not None else None
             if found is None:
                 continue
-            wait_s = max((self._wait_s(*each) for each in found.deployed.items()), default=0.0)
+            waits_s = (self._wait_s(stack, created_s) for stack, created_s in found.deployed.items())
+            wait_s = max(waits_s, default=0.0)
             if wait_s > 0:
                 waiting[service_id] = None
                 self.wake_in(wait_s)

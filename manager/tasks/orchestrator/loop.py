@@ -204,7 +204,10 @@ class Orchestrator(StoreLoop):
             plan = self._plan_slots(service_id, slots) if slots is not None else None
             if plan is None:
                 slots, plan = None, await self._plan(service_id)
-            (self._calm.add if plan.calm else self._calm.discard)(service_id)
+            if plan.calm:
+                self._calm.add(service_id)
+            else:
+                self._calm.discard(service_id)
             self._wakes.set(service_id, slots, None if plan.wake_at_s is None else ahead_s + plan.wake_at_s)
             steps.extend(plan.steps)
             await self.slices.pause()
@@ -256,10 +259,12 @@ class Orchestrator(StoreLoop):
             return ()
         self._owners[service.id] = names
         view = self.store.view
-        owners = (
-            each for each in map(view.services.by_name, names) if each and same_stack(service.spec.labels, each)
-        )
-        return plan_sidecar(service, tasks, [task for each in owners for task in view.tasks.by_service(each.id)])
+        owner_tasks: list[Task] = []
+        for name in names:
+            owner = view.services.by_name(name)
+            if owner and same_stack(service.spec.labels, owner):
+                owner_tasks += view.tasks.by_service(owner.id)
+        return plan_sidecar(service, tasks, owner_tasks)
 
     def _plan_slots(self, service_id: str, slots: Iterable[int | str]) -> Plan | None:
         """Returns the plan for these slots of a calm service, or None if the whole service has to be planned."""
@@ -341,18 +346,15 @@ class Orchestrator(StoreLoop):
         if service is None or service.id in self._owners:
             return True
         if old is None or new is None or old.desired_state is not new.desired_state:
-            # These stops come from outside the planner, and so does the orphaning of a task by a failover.
-            return not is_active(service) or (
-                new is not None
-                and (
-                    new.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
-                    or new.status.state is TaskState.ORPHANED
-                )
-            )
+            return not is_active(service) or (new is not None and _was_stopped_from_outside(new))
         if (old.domain_port, old.domain_target) != (new.domain_port, new.domain_target):
             return True  # the plan that sets it does nothing else
         if old.stop_reason != new.stop_reason:
             return True  # a user has started a slot that was not restarted
+        return self._status_change_matters(service, old, new)
+
+    def _status_change_matters(self, service: Service, old: Task, new: Task) -> bool:
+        """Returns whether a change of a task's observed status requires its slot to be planned again."""
         if old.status.state.ended is not new.status.state.ended:
             # If the update stopped the task, its end matters only to a held task of the same slot.
             is_awaited = any(t.desired_state is TaskState.READY for t in self._siblings(new))
@@ -364,23 +366,37 @@ class Orchestrator(StoreLoop):
         if new.waits_for_address and not old.waits_for_address:
             return is_active(service)
         if old.is_placed is not new.is_placed:
-            # The task's node may have changed while the placement was being committed.
-            node = view.nodes.get(new.node_id)
-            if node is None:
-                return True
-            if Fitness(service, {node.id: node}, self._overbooked.get(node.id, ())).lost_because(new):
-                return True
-            # A task on a node that is down may have been kept until this replacement was placed.
-            return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(new))
+            return self._placement_matters(service, new)
         if new.status.state is TaskState.RUNNING and old.status.state is not TaskState.RUNNING:
             # An update waits for its tasks to run, and a task that leaves its node waits for its replacement.
             return service.update_status is not None or bool(self._siblings(new))
         return old.status.is_paused != new.status.is_paused and is_active(service)
 
+    def _placement_matters(self, service: Service, task: Task) -> bool:
+        """Returns whether the scheduler's placement of a task requires the task's slot to be planned again."""
+        view = self.store.view
+        # The task's node may have changed while the placement was being committed.
+        node = view.nodes.get(task.node_id)
+        if node is None:
+            return True
+        if Fitness(service, {node.id: node}, self._overbooked.get(node.id, ())).lost_because(task):
+            return True
+        # A task on a node that is down may have been kept until this replacement was placed.
+        return any(_is_down(view.nodes.get(t.node_id)) for t in self._siblings(task))
+
     def _siblings(self, task: Task) -> list[Task]:
         """Returns the other wanted tasks in the task's slot."""
         slot = self.store.view.tasks.by_slot(task.service_id, task.slot_key)
         return [t for t in slot if t.is_wanted and t.id != task.id]
+
+
+def _was_stopped_from_outside(task: Task) -> bool:
+    """Returns whether something other than the orchestrator has stopped the task, such as the scheduler.
+
+    A task that was marked as orphaned, as a failover does, counts too.
+    """
+    is_orphaned = task.status.state is TaskState.ORPHANED
+    return is_orphaned or task.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
 
 
 def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:

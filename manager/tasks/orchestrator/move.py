@@ -37,7 +37,9 @@ def move_among(wanted: Sequence[Task]) -> SlotMove | None:
     """Returns the rebalancing move that is under way in a slot with these wanted tasks, or None if there is
     none.
     """
-    for new in wanted if len(wanted) == 2 else ():
+    if len(wanted) != 2:
+        return None
+    for new in wanted:
         for old in wanted:
             if new.reason == MADE_BY_REBALANCE and new.replaces == old.id:
                 return SlotMove(old, new)

@@ -97,7 +97,11 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     replace would wait forever.
     """
     # A successor needs no room of its own, because it can take the room of the task that it replaces.
-    wanted = [task for slot in slots for task in slot.wanted if not task.replaces or task is not slot.successor]
+    wanted: list[Task] = []
+    for slot in slots:
+        for task in slot.wanted:
+            if not task.replaces or task is not slot.successor:
+                wanted.append(task)
     created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
     planning.room = count_room(planning.service, planning.fitness, planning.nodes, wanted, created)
     for slot in slots:
@@ -125,13 +129,15 @@ def _leave_drained(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
 def _limit_wait(planning: PlanContext, slot: PlannedSlot) -> None:
     """Stops the slot's task on a drained node if its replacement has not started in time."""
     for old in list(slot.leaving):
-        for new in [task for task in slot.wanted if task not in slot.leaving][:1]:
-            due_s = planning.past_s(new.created_at) + patience_s(planning.service, old, new)
-            if planning.now_s >= due_s:
-                slot.stop(old, f"{act.NODE_DRAINED} ({NOT_REPLACED})", planning.node_name(old))
-            else:
-                # The scheduler's refusal of a task does not trigger a plan, so an unplaced task is polled.
-                planning.wake_at(due_s if new.is_placed else min(due_s, planning.now_s + POLL_S))
+        new = next((task for task in slot.wanted if task not in slot.leaving), None)
+        if new is None:
+            continue
+        due_s = planning.past_s(new.created_at) + patience_s(planning.service, old, new)
+        if planning.now_s >= due_s:
+            slot.stop(old, f"{act.NODE_DRAINED} ({NOT_REPLACED})", planning.node_name(old))
+        else:
+            # The scheduler's refusal of a task does not trigger a plan, so an unplaced task is polled.
+            planning.wake_at(due_s if new.is_placed else min(due_s, planning.now_s + POLL_S))
 
 
 def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) -> None:

@@ -69,7 +69,7 @@ def started(at: datetime, waits_for: str = "") -> UpdateStatus:
 
     ``waits_for`` is added to the message, and says which other services the update waits for.
     """
-    message = f"update in progress{': ' if waits_for else ''}{waits_for}"
+    message = f"update in progress: {waits_for}" if waits_for else "update in progress"
     return UpdateStatus(state=UPDATING, started_at=at, message=message)
 
 
@@ -184,8 +184,9 @@ def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:
     if back and service.update_status is not None:
         # The message keeps what no task records: why the update made no progress, and which versions of secrets
         # and configs the service stays with.
-        said = service.update_status.message
-        message += "".join(said.partition(NO_PROGRESS if NO_PROGRESS in said else STAYS)[1:])
+        earlier = service.update_status.message
+        _, marker, details = earlier.partition(NO_PROGRESS if NO_PROGRESS in earlier else STAYS)
+        message += marker + details
     if failing:
         message += f"; {failing} {'task fails' if failing == 1 else 'tasks fail'}"
     return UpdateStatus(

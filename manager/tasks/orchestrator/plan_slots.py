@@ -17,6 +17,7 @@ A *held* task has the desired state READY: its node prepares it, but does not st
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import datetime
+from typing import NamedTuple
 
 from pyswarm.common.types import (
     EPOCH,
@@ -49,6 +50,13 @@ HOLD_TEXTS_PER_S = 100
 HANGS_AFTER_S = 60.0
 #: Why a task cannot run beside the one that it replaces.
 NO_ROOM = "no other node may have one more"
+
+
+class _NodeLoss(NamedTuple):
+    """Why a task cannot stay on its node, as the history of its replacement records it."""
+
+    reason: str
+    detail: str
 
 
 class PlanContext:
@@ -256,18 +264,12 @@ class PlannedSlot:
         while it waits for other services. ``replaces`` is the ID of a running task that is stopped only once the
         new task is prepared.
         """
-        waits_for, stopping = self._planning.waits_for, self._stopping()
-        held_for = waits_for
-        if not held_for and self._away:
-            held_for = f"another node to take it, as task {self._away[0].id} may still run"
-        elif not held_for and replaces:
-            held_for = f"the end of task {replaces}, which it replaces"
-        elif not held_for and stopping is not None:
-            held_for = f"task {stopping.id}, which stops"
-        elif not held_for and delay_s > 0:
-            held_for = f"the restart delay of {go_duration(int(delay_s * SECOND_NS))}"
+        waits_for = self._planning.waits_for
+        held_for = self._hold_reason(delay_s, replaces)
         desired = TaskState.READY if held_for else self._planning.goal
-        restarts = self._restarts() + (reason == act.RESTART)
+        restarts = self._restarts()
+        if reason == act.RESTART:
+            restarts += 1
         self.created = act.CreateTask(
             self.number, desired, reason, self.node_id, detail, held_for, waits_for, restarts, replaces
         )
@@ -275,6 +277,22 @@ class PlannedSlot:
         self.settled = False
         if delay_s > 0:
             self._planning.wake_at(self._planning.now_s + delay_s)
+
+    def _hold_reason(self, delay_s: float, replaces: str) -> str:
+        """Returns what a new task of the slot has to wait for, or an empty string if it can start at once."""
+        # This call comes first in any case, because it also requests a plan for when a task counts as hanging.
+        stopping = self._stopping()
+        if self._planning.waits_for:
+            return self._planning.waits_for
+        if self._away:
+            return f"another node to take it, as task {self._away[0].id} may still run"
+        if replaces:
+            return f"the end of task {replaces}, which it replaces"
+        if stopping is not None:
+            return f"task {stopping.id}, which stops"
+        if delay_s > 0:
+            return f"the restart delay of {go_duration(int(delay_s * SECOND_NS))}"
+        return ""
 
     def promote(self) -> None:
         """Adds the actions that start the slot's held tasks, if they have nothing more to wait for."""
@@ -392,10 +410,30 @@ class PlannedSlot:
             self.wanted.append(self.tasks[0])
             return
         self.done = self._planning.is_job and any(t.status.state is TaskState.COMPLETE for t in self.tasks)
+        ended, loss = self._examine_wanted_tasks()
+        refusal = self._refusal(ended[-1]) if ended else ""
+        for task in ended:
+            self.stop(task, act.NOT_RESTARTED + refusal if refusal else act.ENDED, end_of(task))
+        if self.done or any(task.is_placed for task in self.wanted):
+            self._stop_unreachable_tasks()
+        if self.done:
+            return
+        if not self.wanted:
+            self._refill(ended, refusal, loss)
+        elif move_among(self.wanted) is None:
+            self._examine_siblings(ended, refusal)
+
+    def _examine_wanted_tasks(self) -> tuple[list[Task], _NodeLoss | None]:
+        """Fills ``wanted`` and ``leaving``, and takes out the tasks that cannot stay on their nodes.
+
+        Returns the wanted tasks that have ended, and why the last task that lost its node did so, or None if no
+        task did.
+        """
+        planning = self._planning
         ended: list[Task] = []
-        why = detail = ""
-        for task in [t for t in self.tasks if t.is_wanted]:
-            if self._planning.is_job and task.status.state is TaskState.COMPLETE:
+        loss = None
+        for task in self.tasks:
+            if not task.is_wanted or (planning.is_job and task.status.state is TaskState.COMPLETE):
                 continue
             self.wanted.append(task)
             if task.status.state.ended and task.status.state is not TaskState.ORPHANED:
@@ -403,35 +441,42 @@ class PlannedSlot:
                     ended.append(task)
             elif self.done:
                 self.stop(task, act.COMPLETED)
-            elif self._planning.fitness.leaves_late(task):
+            elif planning.fitness.leaves_late(task):
                 self.leaving.append(task)
-            elif task.node_id in self._planning.emptying and drain.stops_last(self._planning.service, task):
-                self._planning.wake_at(self._planning.now_s + drain.POLL_S)
-            elif lost := self._planning.fitness.lost_because(task):
-                why = lost
-                detail = f"task {task.id} on {self._planning.node_name(task)}"
-                if self._planning.fitness.may_go_on(task) and self._planning.is_clean(task):
-                    self.wanted.remove(task)
-                    self._away.append(task)
-                else:
-                    self.stop(task, lost, self._planning.node_name(task))
-        refusal = self._refusal(ended[-1]) if ended else ""
-        for task in ended:
-            self.stop(task, act.NOT_RESTARTED + refusal if refusal else act.ENDED, end_of(task))
-        if self.done or any(task.is_placed for task in self.wanted):
-            for task in self._away:
-                self.actions.append(
-                    act.ChangeTask(task, TaskState.SHUTDOWN, act.NODE_DOWN, self._planning.node_name(task))
-                )
-            self._away = []
-        if self.done:
-            return
-        if self.wanted:
-            if move_among(self.wanted) is None:
-                self._examine_siblings(ended, refusal)
-        elif why:
+            elif task.node_id in planning.emptying and drain.stops_last(planning.service, task):
+                planning.wake_at(planning.now_s + drain.POLL_S)
+            elif reason := planning.fitness.lost_because(task):
+                loss = _NodeLoss(reason, f"task {task.id} on {planning.node_name(task)}")
+                self._evict(task, reason)
+        return ended, loss
+
+    def _evict(self, task: Task, reason: str) -> None:
+        """Stops a task that cannot stay on its node, or sets it aside until its replacement is placed.
+
+        An up-to-date task is set aside if it may still run on a node that is down, and perhaps fits nowhere else.
+        """
+        if self._planning.fitness.may_go_on(task) and self._planning.is_clean(task):
+            self.wanted.remove(task)
+            self._away.append(task)
+        else:
+            self.stop(task, reason, self._planning.node_name(task))
+
+    def _stop_unreachable_tasks(self) -> None:
+        """Stops the tasks on nodes that are down, which were kept in case no other node could replace them."""
+        for task in self._away:
+            node_name = self._planning.node_name(task)
+            self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, act.NODE_DOWN, node_name))
+        self._away = []
+
+    def _refill(self, ended: list[Task], refusal: str, loss: _NodeLoss | None) -> None:
+        """Creates a task in a slot whose task has lost its node or has ended, or notes that it is not restarted.
+
+        ``ended`` are the tasks that have just ended, and ``refusal`` says why the restart policy does not replace
+        them.
+        """
+        if loss is not None:
             if self._is_open:
-                self.create(why, detail=detail)
+                self.create(loss.reason, detail=loss.detail)
         elif ended and not refusal:
             if self._is_open:
                 self.create(act.RESTART, self._planning.policy.effective_delay_s, detail=end_of(ended[-1]))
@@ -458,22 +503,37 @@ class PlannedSlot:
         if (successor := self.successor) is not None and not self._planning.is_clean(successor):
             self.stop(successor, act.UPDATE)
         new = [t for t in self.wanted if self._is_new(t)]
-        goes_on = not self._planning.paused or bool(self.leaving)
-        if not new and goes_on and any(self._is_new(t) for t in ended):
-            if not refusal:
-                replaces = next((t.id for t in self.wanted if t.id == ended[-1].replaces), "")
-                delay_s = self._planning.policy.effective_delay_s
-                self.create(act.RESTART, delay_s, detail=end_of(ended[-1]), replaces=replaces)
-            elif self.leaving:
-                # The node has to become empty, even without a replacement.
-                for task in list(self.wanted):
-                    self.stop(task, act.NODE_DRAINED, self._planning.node_name(task))
-                self.settled = True
-            else:
-                self.gave_up = True
-        if not new:
-            self.gave_up = self.gave_up or (bool(self.wanted) and any(self._was_refused(t) for t in self.tasks))
+        if new:
+            self._keep_one_new_task(new)
             return
+        goes_on = not self._planning.paused or bool(self.leaving)
+        if goes_on and any(self._is_new(t) for t in ended):
+            self._retry_replacement(ended[-1], refusal)
+        if not self.gave_up and self.wanted:
+            self.gave_up = any(self._was_refused(t) for t in self.tasks)
+
+    def _retry_replacement(self, failed: Task, refusal: str) -> None:
+        """Creates another task after a replacement has ended, unless the restart policy has given a ``refusal``.
+
+        After a refusal the old task keeps running, unless its node is being drained.
+        """
+        if not refusal:
+            replaces = next((t.id for t in self.wanted if t.id == failed.replaces), "")
+            delay_s = self._planning.policy.effective_delay_s
+            self.create(act.RESTART, delay_s, detail=end_of(failed), replaces=replaces)
+        elif self.leaving:
+            # The node has to become empty, even without a replacement.
+            for task in list(self.wanted):
+                self.stop(task, act.NODE_DRAINED, self._planning.node_name(task))
+            self.settled = True
+        else:
+            self.gave_up = True
+
+    def _keep_one_new_task(self, new: list[Task]) -> None:
+        """Keeps one of the ``new`` tasks, preferably a running task, and stops the other new tasks.
+
+        The slot's old tasks are stopped too, once the kept task is running.
+        """
         running = [t for t in new if t.status.state is TaskState.RUNNING]
         chosen = (running or new)[0]
         for task in list(self.wanted):

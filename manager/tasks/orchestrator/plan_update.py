@@ -109,18 +109,10 @@ def plan_update(
         planning.paused = True
         return rollback.when_failed(service, late)
     busy = sum(1 for slot in slots if _in_progress(planning, slot, config))
-    elsewhere = sum(
-        1 for slot in closed if any(t.is_placed for t in slot.wanted) and _in_progress(planning, slot, config)
-    )
-    capacity = (config.parallelism or len(dirty) + busy + elsewhere) - busy - elsewhere
-    # A running task is not stopped for a replacement that would be held for other services.
-    due = [slot for slot in dirty if not planning.update_waits_for or (planning.waits_for and not slot.is_running)]
-    # Slots without a running task come first, and slots with two tasks because this update interrupted another
-    # update. Replacing their tasks does not reduce the number of running slots.
-    due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
-    for slot in due[: max(capacity, 0)]:
-        beside = slot.is_running and config.order == "start-first" and not _needs_host_port(planning)
-        _replace(planning, slot, start_first=beside and planning.room.take())
+    started = [slot for slot in closed if any(t.is_placed for t in slot.wanted)]
+    busy_closed = sum(1 for slot in started if _in_progress(planning, slot, config))
+    capacity = config.parallelism - busy - busy_closed if config.parallelism else len(dirty)
+    _replace_next_slots(planning, dirty, capacity, config)
     if begins:
         return act.SetUpdateStatus(rollback.started(timestamp(planning.now_s), planning.update_waits_for))
     if not dirty and not busy and _has_held(planning, slots, config):
@@ -129,6 +121,20 @@ def plan_update(
         )
         return act.SetUpdateStatus(rollback.completed(service, timestamp(planning.now_s), failing))
     return None
+
+
+def _replace_next_slots(
+    planning: PlanContext, dirty: Sequence[PlannedSlot], capacity: int, config: UpdateConfig
+) -> None:
+    """Plans new tasks for at most ``capacity`` of the ``dirty`` slots, which have an outdated spec."""
+    # A running task is not stopped for a replacement that would be held for other services.
+    due = [slot for slot in dirty if not planning.update_waits_for or (planning.waits_for and not slot.is_running)]
+    # Slots without a running task come first, and slots with two tasks because this update interrupted another
+    # update. Replacing their tasks does not reduce the number of running slots.
+    due.sort(key=lambda slot: (slot.is_running and len(slot.wanted) < 2, slot.order))
+    for slot in due[: max(capacity, 0)]:
+        beside = slot.is_running and config.order == "start-first" and not _needs_host_port(planning)
+        _replace(planning, slot, start_first=beside and planning.room.take())
 
 
 def _waits_otherwise(planning: PlanContext) -> bool:
@@ -202,7 +208,9 @@ def hand_over(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     empty = sum(1 for slot in slots if not slot.is_running and _is_awaited(planning, slot, config))
     if any(task.networks for slot in waiting for task in slot.wanted if task.replaces):
         # A prepared successor may have taken the address that an empty slot waits for.
-        empty -= min(empty, any(slot.lacks_address and not slot.is_running for slot in slots))
+        is_address_awaited = any(slot.lacks_address and not slot.is_running for slot in slots)
+        if is_address_awaited and empty:
+            empty -= 1
     capacity = config.parallelism - empty if config.parallelism else len(waiting)
     for slot in sorted(waiting, key=lambda slot: slot.order):
         if capacity > 0 and slot.hand_over(start_first=_starts_first(planning, slot)):

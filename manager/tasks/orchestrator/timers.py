@@ -33,7 +33,8 @@ class PlanTimers:
         """
         if slots is None:
             self._count -= len(self._valid.pop(service_id, ()))
-        for slot in (None,) if slots is None else slots:
+        keys: Iterable[Slot] = [None] if slots is None else slots
+        for slot in keys:
             self._forget(service_id, slot)
             if at_s is not None:
                 number = next(self._numbers)

@@ -74,8 +74,12 @@ def _shared(view: View, service: Service) -> Iterator[_SharedVersion]:
     """Yields each secret or config whose new version the service is getting, once for each dependency that follows
     it.
     """
-    versions = newer_versions(service) if service.spec.pyswarm.depends_on and not service.spec.mode.is_job else {}
-    for dependency in _dependencies(view, service) if versions else ():
+    if not service.spec.pyswarm.depends_on or service.spec.mode.is_job:
+        return
+    versions = newer_versions(service)
+    if not versions:
+        return
+    for dependency in _dependencies(view, service):
         # A job gets a version only when it runs again.
         if not dependency.spec.mode.is_job:
             for file in versions.keys() & followed(dependency.spec.task_template).keys():

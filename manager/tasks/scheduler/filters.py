@@ -380,23 +380,24 @@ class NodeFilters:
 
     def __init__(self, requirements: TaskRequirements, policy: Policy) -> None:
         every: tuple[Filter, ...] = (
-            *(
-                ReadyFilter(requirements),
-                EngineFilter(requirements),
-                ResourceFilter(requirements),
-                PluginFilter(requirements),
-            ),
+            ReadyFilter(requirements),
+            EngineFilter(requirements),
+            ResourceFilter(requirements),
+            PluginFilter(requirements),
             AgentFilter(requirements),
             EncryptionFilter(requirements),
-            *(
-                ConstraintFilter(requirements),
-                PlatformFilter(requirements),
-                HostPortFilter(requirements),
-                MaxReplicasFilter(requirements),
-            ),
-            *(VolumesFilter(requirements), PolicyFilter(requirements, policy), OptionsFilter(requirements)),
-            *(OutdatedFilter(requirements), ShareFilter(requirements)),
-            *(FileSystemFilter(requirements), DrbdFilter(requirements), VolumeSpaceFilter(requirements)),
+            ConstraintFilter(requirements),
+            PlatformFilter(requirements),
+            HostPortFilter(requirements),
+            MaxReplicasFilter(requirements),
+            VolumesFilter(requirements),
+            PolicyFilter(requirements, policy),
+            OptionsFilter(requirements),
+            OutdatedFilter(requirements),
+            ShareFilter(requirements),
+            FileSystemFilter(requirements),
+            DrbdFilter(requirements),
+            VolumeSpaceFilter(requirements),
         )
         self.in_order = tuple(f for f in every if f.applies)
         self._with_load = tuple(f for f in self.in_order if f.changes_with_load)

@@ -116,8 +116,9 @@ class GroupNodes:
             for other in cluster.tasks_on(other_id):
                 slot = Slot(other.service_id, other.slot)
                 is_live = other.is_wanted and not other.status.state.ended
-                if other.service_id in linked and is_live and slot != (task.service_id, task.slot):
-                    yield from () if self._needed(slot) else (other,)
+                is_member = other.service_id in linked and slot != (task.service_id, task.slot)
+                if is_member and is_live and not self._needed(slot):
+                    yield other
 
     def choose(
         self, task: Task, group: Group, filters: Callable[[], GroupFilters], loads: Iterable[NodeLoad]
@@ -152,12 +153,16 @@ class GroupNodes:
         first_on = {volume.node_id: volume for volume in reversed(group.volumes)}
         places = []
         for node_id, volume in sorted(first_on.items()):
-            node, removed = find(node_id), volume.removed_node
-            hostname = node.description.hostname if node else removed.hostname if removed else ""
-            state = why_closed(node)
-            places.append(
-                f"{volume.spec.name} is on {hostname or node_id}{f', which is {state}' if state else ''}"
-            )
+            node = find(node_id)
+            hostname = ""
+            if node:
+                hostname = node.description.hostname
+            elif volume.removed_node:
+                hostname = volume.removed_node.hostname
+            place = f"{volume.spec.name} is on {hostname or node_id}"
+            if state := why_closed(node):
+                place += f", which is {state}"
+            places.append(place)
         return f"{_sharing(task, group)}, and volume {' while '.join(places)}"
 
 
@@ -194,8 +199,12 @@ def _awaited(group: Group) -> list[str]:
 def _sharing(task: Task, group: Group) -> str:
     """Returns the sentence that says which services must be on one node, and what they share."""
     names = sorted({name_for(task, service) for service in group.services.values()})
-    what = "a network" if any(owner_name(service.spec) for service in group.services.values()) else "volumes"
-    what = "a proxy" if any(map(is_proxy, group.services.values())) else what
+    if any(map(is_proxy, group.services.values())):
+        what = "a proxy"
+    elif any(owner_name(service.spec) for service in group.services.values()):
+        what = "a network"
+    else:
+        what = "volumes"
     return f"the tasks of {abridged(names)} share {what} and need one node"
 
 

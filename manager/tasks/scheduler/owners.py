@@ -55,7 +55,8 @@ class Owners:
         if not tasks:
             where = f"in slot {sidecar.slot}" if sidecar.slot else "on this node"
             return f"{name}, whose network it uses, has no task {where}"
-        return tasks[0].status.err and f"{AWAITS_NETWORK}{tasks[0].name}: {tasks[0].status.err}"
+        error = tasks[0].status.err
+        return f"{AWAITS_NETWORK}{tasks[0].name}: {error}" if error else ""
 
     def _candidates(self, owner: Service, sidecar: Task) -> list[Task]:
         tasks = [task for task in self._tasks.by_slot(owner.id, sidecar.slot_key) if task.is_wanted]

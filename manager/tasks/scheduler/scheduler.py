@@ -105,7 +105,10 @@ class Scheduler(StoreLoop):
             self._plan_waiting()
         elif isinstance(event.obj, Secret | Config):
             keys, known = templated([event.obj]), self._snapshot.templated
-            known.difference_update(keys) if new is None else known.update(keys)
+            if new is None:
+                known.difference_update(keys)
+            else:
+                known.update(keys)
         elif isinstance(new, Cluster):
             if self._snapshot.use_policy(policy_of(new)):
                 self._plan_soon()

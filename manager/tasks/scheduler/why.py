@@ -78,11 +78,13 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
         return _simply(task, _SOON)
     text = snapshot.data_reason(task) or explain({condition: len(each) for condition, each in found.items()})
     advice = snapshot.volumes.advice(task, snapshot.cluster.find)
-    rejections = tuple(
-        replace(each, hint=each.hint + advice) if each.filter == VolumesFilter.name else each
-        for each in (_rejection(condition, loads, snapshot) for condition, loads in found.items())
-    )
-    return replace(_simply(task, text), rejections=rejections)
+    rejections = []
+    for condition, rejected in found.items():
+        rejection = _rejection(condition, rejected, snapshot)
+        if rejection.filter == VolumesFilter.name:
+            rejection = replace(rejection, hint=rejection.hint + advice)
+        rejections.append(rejection)
+    return replace(_simply(task, text), rejections=tuple(rejections))
 
 
 def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
@@ -205,12 +207,9 @@ def _free(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
         found.append(f"{_cpus(free.nano_cpus)} of {_cpus(total.nano_cpus)} CPUs free")
     if requirements.memory_bytes > free.memory_bytes:
         found.append(f"{_size(free.memory_bytes)} of {_size(total.memory_bytes)} memory free")
-    short = (
-        (kind, load.free_generic(kind))
-        for kind, number in requirements.generic
-        if load.free_generic(kind) < number
-    )
-    found += (f"{left} {kind} free" for kind, left in short)
+    for kind, number in requirements.generic:
+        if (left := load.free_generic(kind)) < number:
+            found.append(f"{left} {kind} free")
     return found
 
 
@@ -250,8 +249,9 @@ def _cpus(nano_cpus: int) -> str:
 
 def _plugin_hint(condition: Filter, _: Sequence[NodeLoad], __: SchedulerSnapshot) -> str:
     requirements = condition.requirements
-    needed = [*(f"volume driver {name}" for name in requirements.volume_drivers)]
-    needed += [f"log driver {requirements.log_driver}"] if requirements.log_driver else []
+    needed = [f"volume driver {name}" for name in requirements.volume_drivers]
+    if requirements.log_driver:
+        needed.append(f"log driver {requirements.log_driver}")
     return f"install what they lack of {', '.join(needed)}"
 
 
@@ -287,7 +287,7 @@ def _host_port_hint(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Sche
         f"{own[0].service_name} has it itself on {count(len(own))}, where a port of mode host is there once: "
         "scale it down, add nodes, or publish the port in mode ingress"
     )
-    return "; ".join([itself, *([_list(others)] if others else [])])
+    return f"{itself}; {_list(others)}" if others else itself
 
 
 def _holder(load: NodeLoad, requirements: TaskRequirements, snapshot: SchedulerSnapshot) -> Task | None:
