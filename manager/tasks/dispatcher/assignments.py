@@ -43,7 +43,7 @@ def _has_newer_login(sent: Task, task: Task) -> bool:
     return awaits_image(task) and sent.pull_auth != task.pull_auth
 
 
-def _shape(network: Network) -> tuple[object, ...]:
+def _network_fields(network: Network) -> tuple[object, ...]:
     """Returns the fields of a network whose change makes it necessary to send the network again."""
     return (network.subnet, network.gateway, network.vni, network.mtu, network.spec)
 
@@ -78,11 +78,11 @@ class AssignmentSet:
         ``shown`` returns a task as the agent is to see it now.
         """
         if self.dirty_all:
-            suspects: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
+            to_check: Iterable[str] = {task.id for task in view.tasks.by_node(self.node_id)} | set(self.tasks)
         else:
-            suspects = self.dirty_tasks
+            to_check = self.dirty_tasks
         task_updates, task_removals = [], []
-        for task_id in sorted(suspects):
+        for task_id in sorted(to_check):
             task, sent = view.tasks.get(task_id), self.tasks.get(task_id)
             self._note_files(task_id, task)
             task = with_login(view.cluster, shown(task)) if task is not None else None
@@ -118,13 +118,13 @@ class AssignmentSet:
         """
         needed = {key for keys in self.files_of.values() for key in keys}
         node = view.nodes.get(self.node_id)
-        fills_in = node is not None and read_by(node.description) >= features.TEMPLATED_FILES
+        supports_templates = node is not None and read_by(node.description) >= features.TEMPLATED_FILES
         stored: dict[FileKey, Secret | Config] = {}
         for kind, file_id in needed:
             file = file_content(view, kind, file_id)
             # An agent that does not support templates would give its task the raw template, so it gets no such
             # files.
-            if file is not None and (fills_in or file.spec.templating is None):
+            if file is not None and (supports_templates or file.spec.templating is None):
                 stored[kind, file_id] = replace(file, deployed_digest=b"")
         updates = [AssignmentChange(*key, stored[key]) for key in sorted(stored.keys() - self.files)]
         removals = [AssignmentChange(*key, None) for key in sorted(self.files - stored.keys())]
@@ -145,7 +145,7 @@ class AssignmentSet:
             network, sent = view.networks.get(network_id), self.networks.get(network_id)
             if network is not None and network.transport is NetworkTransport.ENCRYPTED and not encrypts:
                 continue  # an agent that was downgraded under its tasks would not encrypt it
-            if network is not None and (sent is None or _shape(sent) != _shape(network)):
+            if network is not None and (sent is None or _network_fields(sent) != _network_fields(network)):
                 self.networks[network_id] = network
                 updates.append(AssignmentChange("network", network_id, network))
         for network_id in sorted(self.networks):

@@ -56,7 +56,7 @@ from pyswarm.manager.tasks.dispatcher.underlay import (
     check_underlay_addr,
     in_same_address_space,
 )
-from pyswarm.manager.tasks.dispatcher.wire import decode_description, in_parts, observed
+from pyswarm.manager.tasks.dispatcher.wire import decode_description, decode_report, in_parts
 from pyswarm.manager.tasks.dispatcher.wireguard_keys import without_copied_key
 from pyswarm.manager.tasks.dispatcher.withdrawals import Withdrawals
 from pyswarm.proto.errors import SessionInvalid
@@ -127,7 +127,7 @@ class Dispatcher:
         self._liveness = Liveness(self._jitter_s, self._restart_grace_s)
         self._statuses = StatusWriter(self._store, self._clock)
         liveness = self._liveness
-        self._withdrawals.begin(lambda: liveness.there(self._clock.monotonic()), self._router.task_changed)
+        self._withdrawals.begin(lambda: liveness.live_node_ids(self._clock.monotonic()), self._router.task_changed)
         silence = SilenceWatch(
             self._store,
             self._clock,
@@ -135,7 +135,7 @@ class Dispatcher:
             self._sessions,
             end=self._fell_silent,
             period_s=self._period_s,
-            settled=self._count,
+            settled=self._update_gauges,
             probe=self._probe,
             lost_primaries=self._lost_primaries,
         )
@@ -155,7 +155,7 @@ class Dispatcher:
                 session.end(error)
             self._sessions.clear()
             self._statuses.close(error)
-            self._count()
+            self._update_gauges()
 
     # What agents call
 
@@ -200,7 +200,7 @@ class Dispatcher:
         if self._store.view.nodes.get(node_id) is None:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
         self._heard(node_id)
-        if node_id in self._sessions and not self._leads_at(node_id, underlay_addr):
+        if node_id in self._sessions and not self._is_leader_at(node_id, underlay_addr):
             await self.conflicts.require_vacant(node_id, whole)
             self._heard(node_id)
 
@@ -235,10 +235,10 @@ class Dispatcher:
         self._withdrawals.opened(node_id)
         self._liveness.opened(node_id, probed_host(peer_host, underlay_addr, request.local_addrs))
         self._check()
-        self._count()
+        self._update_gauges()
         return session
 
-    def _leads_at(self, node_id: str, addr: str) -> bool:
+    def _is_leader_at(self, node_id: str, addr: str) -> bool:
         """Returns whether the node is the leader, and ``addr`` is the leader's own address.
 
         A daemon at that address is not a clone, whoever else has the node's session.
@@ -260,9 +260,11 @@ class Dispatcher:
         self._heard(node_id)
         self._heartbeats.inc()
         if description:
-            await self._describe(session, with_public_addr(decode_description(description), session.public_addr))
+            await self._store_description(
+                session, with_public_addr(decode_description(description), session.public_addr)
+            )
         elif session.withheld is not None and self._storable(session.withheld) is session.withheld:
-            await self._describe(session, session.withheld)
+            await self._store_description(session, session.withheld)
         return self._period_s()
 
     def _storable(self, given: NodeDescription) -> NodeDescription:
@@ -276,7 +278,7 @@ class Dispatcher:
             return given
         return replace(given, volume_space=None, wireguard_key="", wireguard_error="", proxy_error="")
 
-    async def _describe(self, session: AgentSession, whole: NodeDescription) -> None:
+    async def _store_description(self, session: AgentSession, whole: NodeDescription) -> None:
         given = self._storable(whole)
 
         def build(tx: Transaction) -> None:
@@ -339,13 +341,13 @@ class Dispatcher:
     ) -> None:
         """Stores what the agent observed of its own tasks. Reports of tasks that no longer exist are dropped."""
         self._require_session(node_id, session_id)
-        heard, refusal = self._of_its_own(node_id, updates)
+        heard, refusal = self._decode_own_reports(node_id, updates)
         self._status_updates.inc(len(heard))
         await self._statuses.report(heard)
         if refusal is not None:
             raise refusal
 
-    def _of_its_own(
+    def _decode_own_reports(
         self, node_id: str, updates: Sequence[pb.TaskStatusUpdate]
     ) -> tuple[dict[str, StatusReport], PyswarmError | None]:
         """Decodes a node's status updates, and returns the valid reports by task ID, and the first error or None.
@@ -361,7 +363,7 @@ class Dispatcher:
             try:
                 if task is not None and task.node_id != node_id:
                     raise PermissionDenied(f"task {task_id} does not run on node {node_id}")
-                seen = observed(update, now)
+                seen = decode_report(update, now)
             except PyswarmError as exc:
                 refusal = refusal or exc
                 continue
@@ -389,7 +391,7 @@ class Dispatcher:
         self._require_active()
         if self._store.view.nodes.get(node_id) is None:
             raise PermissionDenied(f"node {node_id} is not a member of this swarm")
-        heard, refusal = self._of_its_own(node_id, updates)
+        heard, refusal = self._decode_own_reports(node_id, updates)
         if isinstance(refusal, PermissionDenied):
             raise refusal
         if refusal is not None:
@@ -437,7 +439,7 @@ class Dispatcher:
         session = self._sessions.pop(node_id, None)
         if session is not None:
             session.end(error)
-            self._count()
+            self._update_gauges()
 
     def _fell_silent(self, node_id: str) -> None:
         self._end(node_id, SessionInvalid(f"node {node_id} missed its heartbeats"))
@@ -456,7 +458,7 @@ class Dispatcher:
         session.end(SessionInvalid("the session's stream was closed; open a new one"))
         self._liveness.hung_up(session.node_id, self._clock.monotonic())
         self._check()
-        self._count()
+        self._update_gauges()
 
     def _heard(self, node_id: str) -> None:
         """Notes a sign of life of the node, and has its state checked soon if it was suspected to be lost."""
@@ -504,7 +506,7 @@ class Dispatcher:
             nat_warning=unencrypted_warning(node.underlay_addr, session.public_addr) if is_cut_off else "",
         )
 
-    def _count(self) -> None:
+    def _update_gauges(self) -> None:
         """Updates the metrics of open sessions and of nodes by state."""
         self._sessions_gauge.set(len(self._sessions))
         counts = dict.fromkeys(NodeState, 0)

@@ -258,14 +258,14 @@ class Liveness:
         peer.reprobe_periods = 1 if answered else min(2 * peer.reprobe_periods, MAX_REPROBE_PERIODS)
         # Every node must be able to connect to a manager.
         peer.is_testable = peer.is_testable or answered or is_manager
-        if answered and peer.probed_s >= self._doubted_s(peer):
+        if answered and peer.probed_s >= self._first_probe_at_s(peer):
             peer.answered_s = now_s
         peer.is_restarting = is_manager and refused and peer.is_expected
 
     def _probe_limit_s(self, peer: _Peer) -> float:
         return min(PROBE_LIMIT_S, (GRACE - 1) * peer.period_s)
 
-    def _doubted_s(self, peer: _Peer) -> float:
+    def _first_probe_at_s(self, peer: _Peer) -> float:
         """Returns when a probe of a silent node must begin, so that its result arrives before the node is
         overdue.
         """
@@ -273,13 +273,13 @@ class Liveness:
 
     def _probe_at_s(self, peer: _Peer, *, is_manager: bool) -> float:
         """Returns the time at which the next probe of the node's host is due."""
-        doubted_s = self._doubted_s(peer)
-        if peer.probed_s >= doubted_s:
+        first_probe_at_s = self._first_probe_at_s(peer)
+        if peer.probed_s >= first_probe_at_s:
             return peer.probed_s + PROBE_INTERVAL_S
         if is_manager or peer.is_expected:
-            return doubted_s
+            return first_probe_at_s
         periods = REPROBE_PERIODS if peer.is_testable else peer.reprobe_periods
-        return min(doubted_s, peer.probed_s + periods * peer.period_s)
+        return min(first_probe_at_s, peer.probed_s + periods * peer.period_s)
 
     # --- what follows ---
 
@@ -306,16 +306,16 @@ class Liveness:
         """Returns the liveness verdict of each node that was heard from or is expected, by node ID."""
         return {node_id: self.verdict(node_id, now_s) for node_id in self._peers}
 
-    def there(self, now_s: float) -> Iterator[str]:
+    def live_node_ids(self, now_s: float) -> Iterator[str]:
         """Yields the IDs of the nodes that are neither suspect nor lost.
 
         These nodes must take a task out of load balancing before the task stops. Nodes without a session are
         included, because their hosts keep sending clients to tasks.
         """
         return (
-            each
-            for each in self._peers
-            if self.verdict(each, now_s) not in (LivenessVerdict.SUSPECT, LivenessVerdict.LOST)
+            node_id
+            for node_id in self._peers
+            if self.verdict(node_id, now_s) not in (LivenessVerdict.SUSPECT, LivenessVerdict.LOST)
         )
 
     def next_in(self, now_s: float) -> float:

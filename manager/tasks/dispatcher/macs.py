@@ -25,14 +25,14 @@ def networks_with(view: View, task: Task, macs: Mapping[str, str]) -> tuple[Task
     networks = []
     for attached in task.networks:
         mac = macs.get(attached.network_id, attached.mac)
-        if mac != attached.mac and not _is_others(view, task, attached, mac):
+        if mac != attached.mac and not _is_taken(view, task, attached, mac):
             networks.append(replace(attached, mac=mac))
         else:
             networks.append(attached)
     return tuple(networks)
 
 
-def _is_others(view: View, task: Task, attached: TaskNetwork, mac: str) -> bool:
+def _is_taken(view: View, task: Task, attached: TaskNetwork, mac: str) -> bool:
     """Returns whether the task must not use a MAC address, because another task has it or may get it later.
 
     Also returns True if the network no longer exists.

@@ -58,7 +58,7 @@ class Router:
         elif isinstance(subject, Network) or (isinstance(subject, (Secret, Config)) and new is None):
             for feed in self._feeds():
                 feed.trigger.notify()  # the feed compares all networks and files it needs anyway
-        elif _of_proxy(old) != _of_proxy(new) or (
+        elif _proxy_fields(old) != _proxy_fields(new) or (
             isinstance(subject, Secret) and protected_by(self._store.view, subject)
         ):
             for feed in self._feeds():
@@ -115,7 +115,7 @@ class Router:
             session.message_ready.set()
 
 
-def _of_proxy(obj: object) -> tuple[bool, str]:
+def _proxy_fields(obj: object) -> tuple[bool, str]:
     """Returns the fields of a service that the HTTPS proxy's settings depend on; empty values for any other
     object.
     """

@@ -66,7 +66,7 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
     async def UpdateTaskStatus(self, request: pb.UpdateTaskStatusRequest, context: Any) -> Any:
         """Stores what the node observed of its tasks."""
         async with errors_to_caller(context):
-            updates = _counted(request.updates)
+            updates = _checked_count(request.updates)
             await self._dispatcher.update_task_status(peer_identity(context).node_id, request.session_id, updates)
             return pb.UpdateTaskStatusReply()
 
@@ -89,7 +89,7 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
     async def Leave(self, request: pb.LeaveClusterRequest, context: Any) -> Any:
         """Notes that the node has left the swarm."""
         async with errors_to_caller(context):
-            updates = _counted(request.updates)
+            updates = _checked_count(request.updates)
             await self._dispatcher.leave(peer_identity(context).node_id, updates)
             return pb.LeaveClusterReply()
 
@@ -102,7 +102,7 @@ class DispatcherServicer(dispatcher_pb2_grpc.DispatcherServicer):
             return pb.RefusedReply()
 
 
-def _counted(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskStatusUpdate]:
+def _checked_count(updates: Sequence[pb.TaskStatusUpdate]) -> Sequence[pb.TaskStatusUpdate]:
     """Returns the updates unchanged, or raises InvalidArgument if there are too many.
 
     The check comes before decoding, because one message has room for a million empty updates.

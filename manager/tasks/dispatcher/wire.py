@@ -256,7 +256,7 @@ def decode_status(data: bytes, now: datetime) -> TaskStatus:
     )
 
 
-def observed(update: pb.TaskStatusUpdate, now: datetime) -> StatusReport:
+def decode_report(update: pb.TaskStatusUpdate, now: datetime) -> StatusReport:
     """Decodes an agent's report of a task into its status and MAC addresses. Raises InvalidArgument if either is
     invalid.
     """

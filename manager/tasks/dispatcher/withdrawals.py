@@ -78,12 +78,12 @@ class _HeldTask(msgspec.Struct):
     released: bool = False
 
 
-def is_found(task: Task) -> bool:
+def may_get_traffic(task: Task) -> bool:
     """Returns whether clients may be sent to the task: it is running, and has an address on an overlay network."""
     return task.status.state is TaskState.RUNNING and any(attached.addr for attached in task.networks)
 
 
-def _told(task: Task) -> Task:
+def _stopped_if_unhealthy(task: Task) -> Task:
     """Returns the task with the desired state SHUTDOWN if it is wanted but unhealthy, and otherwise unchanged.
 
     The task's agent sees this once no more clients are sent to the task.
@@ -120,7 +120,7 @@ class Withdrawals:
         self._draining: dict[str, frozenset[str]] = {}
         self._draining_anywhere: set[str] = set()
         #: The newest write to etcd that every host had applied at the last check.
-        self._everywhere = _NOTHING
+        self._applied_everywhere = _NOTHING
         self._synced: deque[tuple[int, Fence]] = deque(maxlen=REMEMBERED)
         self._hosts: Callable[[], Iterable[str]] = tuple
         self._release: Callable[[str, str], None] = lambda _node_id, _task_id: None
@@ -132,7 +132,7 @@ class Withdrawals:
         ID and the task's ID when a task's agent may be told to stop it.
         """
         self._hosts, self._release = hosts, release
-        self._held, self._applied, self._everywhere = {}, {}, _NOTHING
+        self._held, self._applied, self._applied_everywhere = {}, {}, _NOTHING
         self._draining, self._draining_anywhere = {}, set()
         self._synced.clear()
 
@@ -151,8 +151,8 @@ class Withdrawals:
         A task that is to stop is shown as still wanted while clients may be sent to it. The first call for such a
         task starts that wait.
         """
-        told = _told(task)
-        if told.is_wanted or not is_found(task):
+        told = _stopped_if_unhealthy(task)
+        if told.is_wanted or not may_get_traffic(task):
             self._held.pop(task.id, None)
             return told
         held = self._held.get(task.id)
@@ -169,7 +169,7 @@ class Withdrawals:
             self._held[task.id] = held
             self._note_fence(held)
             self._holding.set()
-        held.released = held.released or self._is_free(task.id, held)
+        held.released = held.released or self._is_wait_over(task.id, held)
         if held.released:
             return told
         wanted = TaskState.RUNNING if task.job_iteration is None else TaskState.COMPLETE
@@ -193,7 +193,7 @@ class Withdrawals:
     def opened(self, node_id: str) -> None:
         """Forgets which writes to etcd a host has applied. Call it when the host opens a new session."""
         self._applied.pop(node_id, None)
-        self._everywhere = _NOTHING
+        self._applied_everywhere = _NOTHING
 
     def applied(self, node_id: str, fence: Fence, draining: Iterable[str] = ()) -> None:
         """Records that a host has applied the writes to etcd up to ``fence``, and releases the tasks that waited
@@ -206,15 +206,15 @@ class Withdrawals:
         self._applied[node_id] = max(fence, self._applied.get(node_id, _NOTHING))
         # Until the slowest host has answered, no report frees a task. Looking at all tasks for each host's report
         # would take the leader seconds when a large service ends.
-        if self._oldest_applied() > self._everywhere:
+        if self._oldest_applied() > self._applied_everywhere:
             self.check()
 
     def check(self) -> None:
         """Releases each held task whose wait is over, so that its agent is told to stop it."""
-        self._everywhere = self._oldest_applied()
+        self._applied_everywhere = self._oldest_applied()
         self._draining_anywhere = {task_id for host in self._hosts() for task_id in self._draining.get(host, ())}
         for task_id, held in list(self._held.items()):
-            if not held.released and self._is_free(task_id, held):
+            if not held.released and self._is_wait_over(task_id, held):
                 held.released = True
                 self._release(held.node_id, task_id)
 
@@ -234,11 +234,11 @@ class Withdrawals:
         held.awaited_until_s = min(held.awaited_until_s, now_s + held.max_awaited_s) if is_awaited else math.inf
         return task_id in reported and now_s < min(held.drain_until_s, held.awaited_until_s)
 
-    def _is_free(self, task_id: str, held: _HeldTask) -> bool:
+    def _is_wait_over(self, task_id: str, held: _HeldTask) -> bool:
         """Returns whether the task's wait is over, so that its agent may be told to stop it."""
         now_s = self._clock.monotonic()
         if self._is_draining(task_id, held, now_s):
             return False
-        if held.free_at_s is None and held.fence is not None and held.fence <= self._everywhere:
+        if held.free_at_s is None and held.fence is not None and held.fence <= self._applied_everywhere:
             held.free_at_s = now_s + self._linger_s
         return now_s >= min(held.until_s, held.free_at_s if held.free_at_s is not None else held.until_s)

@@ -98,7 +98,7 @@ class ImageCopies:
             if resolve:
                 return await self._with_newest_build(kept, present.id, typed_at)
             warns = may_resolve or spec.task_template != present.spec.task_template
-            return ResolvedSpec(kept, await self._unused_build(kept, typed_at) if warns else [])
+            return ResolvedSpec(kept, await self._warn_of_unused_build(kept, typed_at) if warns else [])
         copies, problem = await self.everywhere(image, typed_at)
         key = copies[0].key if copies and await self._can_be_stored() else ""
         architecture = self._architecture(spec, copies) if key else ""
@@ -132,21 +132,23 @@ class ImageCopies:
         name, key = spec.image, spec.pyswarm.image_key
         copies, problem = await self.everywhere(name, typed_at)
         if problem or not copies or copies[0].key == key:
-            said = [problem] if problem else _differences(name, copies, spec.pyswarm.build_architecture)
-            return ResolvedSpec(spec, said)
+            warnings = [problem] if problem else _differences(name, copies, spec.pyswarm.build_architecture)
+            return ResolvedSpec(spec, warnings)
         first, architecture = copies[0], self._architecture(spec, copies)
         if not key and not is_newer_than_tasks(copies, self._store.view.tasks.by_service(service_id)):
             return ResolvedSpec(_with_key(spec, first.key, architecture) if await self._can_be_stored() else spec)
         if key and is_outdated(copies, key, self._managers(), typed_at):
-            said = [_STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")]
-            return ResolvedSpec(spec, [] if first.from_swarm else said)
+            warnings = [
+                _STAYS.format(name=name, why=f"that of {first.hostname} is older", remedy="takes that one")
+            ]
+            return ResolvedSpec(spec, [] if first.from_swarm else warnings)
         if not self._store.can_store(features.REBUILDS):
             why = "a manager has an earlier release or does not answer"
             return ResolvedSpec(spec, [_STAYS.format(name=name, why=why, remedy="takes the new one")])
         rebuilt = _with_key(spec, first.key, architecture, rebuilt=True)
         return ResolvedSpec(rebuilt, _differences(name, copies, architecture))
 
-    async def _unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
+    async def _warn_of_unused_build(self, spec: ServiceSpec, typed_at: str) -> list[str]:
         """Returns a warning if the manager ``typed_at`` has another build of the image, which this update does not
         use.
 
@@ -341,5 +343,5 @@ def _differences(name: str, copies: Sequence[ImageCopy], architecture: str) -> l
     A Compose build, which has an ``architecture``, gets no warning, because other images of the name do not affect
     it.
     """
-    said = "" if architecture else difference(name, copies)
-    return [f"{said}; the service runs that of {copies[0].hostname}, unless a registry has it"] if said else []
+    text = "" if architecture else difference(name, copies)
+    return [f"{text}; the service runs that of {copies[0].hostname}, unless a registry has it"] if text else []

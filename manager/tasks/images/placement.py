@@ -166,16 +166,16 @@ class _Planner:
     def supply_standbys(self, demand: Demand) -> None:
         """Orders the image for each node with a standby of the service's volumes that lacks it and can get it."""
         image = demand.image
-        having = self._having(image)
+        having = self._holder_ids(image)
         for node_id in sorted(set(demand.standby_nodes) - having):
             if node_id in self._inventories and (having or not image.key):
-                self._want(node_id, image)
+                self._order(node_id, image)
 
     def add_copies(self, demand: Demand) -> None:
         """Orders one more copy of the image if some node has it, but fewer than ``COPIES`` nodes do."""
-        having = self._having(demand.image)
+        having = self._holder_ids(demand.image)
         if 0 < len(having) < COPIES:
-            self._want_one(demand.image, self._candidates(demand, having))
+            self._order_for_one(demand.image, self._candidates(demand, having))
 
     def add_reserve(self, demand: Demand) -> None:
         """Orders a spare copy of a registry image for a manager without a task of the service, unless enough
@@ -185,16 +185,16 @@ class _Planner:
         lost. Nothing is ordered until some node has the image, because its size is unknown until then, and tasks
         need the bandwidth.
         """
-        having = self._having(demand.image)
+        having = self._holder_ids(demand.image)
         managers = {node.id for node in self._nodes.values() if node.manager_status is not None}
         kept = having & managers
         if not having or len(kept) >= COPIES or (len(having) >= COPIES and kept - set(demand.task_nodes)):
             return
         candidates = [node_id for node_id in self._candidates(demand, having) if node_id in managers]
         # A host with a task gets the image anyway.
-        self._want_one(demand.image, [node_id for node_id in candidates if node_id not in demand.task_nodes])
+        self._order_for_one(demand.image, [node_id for node_id in candidates if node_id not in demand.task_nodes])
 
-    def _want_one(self, image: WantedImage, candidates: Sequence[str]) -> None:
+    def _order_for_one(self, image: WantedImage, candidates: Sequence[str]) -> None:
         """Orders the image for the first candidate on which it has not failed, unless it is already on its way to
         a candidate.
 
@@ -205,10 +205,12 @@ class _Planner:
         coming = [node_id for node_id in candidates if states.get(node_id) == COMING]
         untried = [node_id for node_id in candidates if states.get(node_id) != FAILED]
         for node_id in coming or untried[:1] or candidates:
-            self._want(node_id, image)
+            self._order(node_id, image)
 
-    def _having(self, image: WantedImage) -> set[str]:
-        return set[str]().union(*(self._holders.get(each, ()) for each in needed_as(image.name, image.key)))
+    def _holder_ids(self, image: WantedImage) -> set[str]:
+        return set[str]().union(
+            *(self._holders.get(identifier, ()) for identifier in needed_as(image.name, image.key))
+        )
 
     def _candidates(self, demand: Demand, having: set[str]) -> Sequence[str]:
         """Returns the IDs of the nodes that lack the image and have an architecture to run it, the best first."""
@@ -231,14 +233,16 @@ class _Planner:
         able = (node for node in others if architecture_of(node) in architectures)
         return [node.id for node in sorted(able, key=rank)]
 
-    def _want(self, node_id: str, image: WantedImage) -> None:
+    def _order(self, node_id: str, image: WantedImage) -> None:
         """Orders the image for the node unless a transfer is under way or has failed, and reports that transfer in
         the plan.
         """
         arrivals = self._arrivals.setdefault(image.key or image.name, {})
         if node_id not in arrivals:
             arrivals[node_id] = ImageArrival(state=COMING)
-            size_bytes = max(self._sizes_bytes.get(each, 0) for each in needed_as(image.name, image.key))
+            size_bytes = max(
+                self._sizes_bytes.get(identifier, 0) for identifier in needed_as(image.name, image.key)
+            )
             self.orders.setdefault(node_id, []).append(replace(image, size_bytes=size_bytes))
         hostname = self._nodes[node_id].display_name
         self.shown[node_id, image.key or image.name] = replace(

@@ -58,7 +58,7 @@ class ImageSupply:
         self._clock = clock
         # Failures need no handler, because the callers that wait for an image get its error.
         self._tasks = TaskGroupOwner("images", on_failure=lambda _name, _error: None)
-        self._gathering: dict[tuple[str, str], asyncio.Task[CachedImage]] = {}
+        self._fetching: dict[tuple[str, str], asyncio.Task[CachedImage]] = {}
         self._orders: dict[str, _Order] = {}
         #: A function that loads the image with a key from a backup store into the cache. It is used when no node
         #: has the image.
@@ -78,12 +78,12 @@ class ImageSupply:
         if found is not None:
             return found
         wanted = name, key
-        if wanted not in self._gathering:
-            task = self._gathering[wanted] = self._tasks.spawn(self._gathered(name, key), "gather")
-            task.add_done_callback(lambda _: self._gathering.pop(wanted))
-        return await asyncio.shield(self._gathering[wanted])
+        if wanted not in self._fetching:
+            task = self._fetching[wanted] = self._tasks.spawn(self._fetch(name, key), "gather")
+            task.add_done_callback(lambda _: self._fetching.pop(wanted))
+        return await asyncio.shield(self._fetching[wanted])
 
-    async def _gathered(self, name: str, key: str) -> CachedImage:
+    async def _fetch(self, name: str, key: str) -> CachedImage:
         """Fetches the image into the cache from the first node that can send it, or from a backup if no node has
         it.
         """
@@ -97,14 +97,14 @@ class ImageSupply:
         for copy in copies:
             found = self._layer_cache.image(copy.key)
             try:
-                return found or await self._ordered(name, copy)
+                return found or await self._fetch_from(name, copy)
             except PyswarmError as exc:
                 log.info("a node did not send an image", image=name, node=copy.hostname, reason=str(exc))
                 kind = Unavailable if exc.retryable else FailedPrecondition
                 failure = kind(f"{copy.hostname} did not send the image: {exc}")
         raise failure
 
-    async def _ordered(self, name: str, copy: ImageCopy) -> CachedImage:
+    async def _fetch_from(self, name: str, copy: ImageCopy) -> CachedImage:
         """Tells the node with this copy to send it, waits for the transfer, and returns the cached image."""
         order_id, order = new_id(), _Order(copy)
         self._orders[order_id] = order
@@ -141,7 +141,7 @@ class ImageSupply:
             content = described(first.content, order.copy.key)
             lacking = self._layer_cache.lacking(content.layers)
             yield pb.ReturnedData(digests=lacking)
-            configuration = await self._take(order, messages, content, lacking)
+            configuration = await self._receive_layers(order, messages, content, lacking)
             self._layer_cache.put(CachedImage(content.key, configuration, content.layers, order.copy.hostname))
         except PyswarmError as exc:
             order.failure = exc
@@ -150,7 +150,7 @@ class ImageSupply:
             order.ended = True
             order.changed.set()
 
-    async def _take(
+    async def _receive_layers(
         self, order: _Order, messages: AsyncIterator[pb.GivenData], content: ImageContent, lacking: Sequence[str]
     ) -> bytes:
         """Writes the ``lacking`` layers to the cache as they arrive, and returns the image's configuration."""

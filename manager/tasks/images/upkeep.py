@@ -162,7 +162,7 @@ class ImageLoop(StoreLoop):
         self._due_s, self.missing = self._soon_s(), frozenset()
 
     def handle(self, event: Event) -> None:
-        if _concern(event.old) != _concern(event.new):
+        if _image_fields(event.old) != _image_fields(event.new):
             self._due_s = min(self._due_s, self._soon_s())
 
     async def tick(self) -> None:
@@ -185,7 +185,7 @@ class ImageLoop(StoreLoop):
         return self.clock.monotonic() + DELAY_S + DELAY_PER_NODE_S * len(self.store.view.nodes)
 
 
-def _concern(obj: object) -> object:
+def _image_fields(obj: object) -> object:
     """Returns the fields of a stored object that affect where images are or should be, so that a change can be
     detected.
     """

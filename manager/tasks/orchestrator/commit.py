@@ -51,7 +51,7 @@ async def commit_steps(store: Store, steps: Sequence[Step], reason: str) -> Sequ
     """Writes the steps to the store in batches, and returns the steps that were skipped as outdated."""
     void: list[Step] = []
     for batch in _batches(steps):
-        void += await store.update_each(batch, carry_out, reason=reason, instead=_smaller)
+        void += await store.update_each(batch, carry_out, reason=reason, instead=_split_step)
     return void
 
 
@@ -74,7 +74,7 @@ def _batches(steps: Iterable[Step]) -> Iterable[list[Step]]:
         yield batch
 
 
-def _smaller(step: Step) -> Sequence[Step]:
+def _split_step(step: Step) -> Sequence[Step]:
     """Splits a step that is too large for one transaction into smaller steps. Returns none if it cannot be split.
 
     A step can be that large because each change of a task carries the task's whole spec. A plan stops a slot's
@@ -100,9 +100,9 @@ def carry_out(tx: Transaction, step: Step) -> bool:
     service = None
     if step.service is not None:
         service = tx.view.services.get(step.service.id)
-        if service is None or _asked(service) != _asked(step.service):
+        if service is None or _requested_state(service) != _requested_state(step.service):
             return False
-    if not all(_holds(tx.view, task) for task in tasks_of(step)):
+    if not all(_is_unchanged(tx.view, task) for task in tasks_of(step)):
         return False
     for action in step.actions:
         if isinstance(action, TaskAction):
@@ -117,7 +117,7 @@ def carry_out(tx: Transaction, step: Step) -> bool:
     return True
 
 
-def _asked(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None]:
+def _requested_state(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None]:
     """Returns the fields of a service that must not change between planning a step and committing it.
 
     The spec's version is among them, because a user may send the same spec again.
@@ -125,7 +125,7 @@ def _asked(service: Service) -> tuple[ServiceSpec, int, bool, JobStatus | None]:
     return service.spec, service.spec_version, service.stopped is None, service.job_status
 
 
-def _holds(view: View, task: Task) -> bool:
+def _is_unchanged(view: View, task: Task) -> bool:
     """Returns whether the task is still in the store, and has not changed."""
     current = view.tasks.get(task.id)
     return current is not None and current.version == task.version
@@ -160,10 +160,10 @@ def _change_task(tx: Transaction, action: TaskAction) -> None:
             task = noted(task, TaskEvent(at=tx.now, event=HELD, why=action.text))
         tx.update(replace(task, waiting_for=action.text))
     else:
-        tx.update(_redirected(tx, task, action))
+        tx.update(_with_desired_state(tx, task, action))
 
 
-def _redirected(tx: Transaction, task: Task, action: ChangeTask) -> Task:
+def _with_desired_state(tx: Transaction, task: Task, action: ChangeTask) -> Task:
     """Returns the task with the action's desired state, and with the change noted in its history.
 
     The task's ``waiting_for`` text is cleared.

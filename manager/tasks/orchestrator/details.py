@@ -23,8 +23,8 @@ def changes_of(task: Task, service: Service) -> str:
         changed.append(f"image {before} -> {after}")
     elif has_other_build(service, task):
         changed.append(f"another build of image {after}")
-    changed += [name for name in _differing(old.container_spec, new.container_spec) if name != "Image"]
-    changed += [name for name in _differing(old, new) if name != "ContainerSpec"]
+    changed += [name for name in _differing_fields(old.container_spec, new.container_spec) if name != "Image"]
+    changed += [name for name in _differing_fields(old, new) if name != "ContainerSpec"]
     if has_other_ports(service, task):
         changed.append("published ports" if task.ports != service.endpoint.ports else "domains")
     return ", ".join(changed)[:MAX_DETAIL_CHARS]
@@ -46,7 +46,7 @@ def end_of(task: Task) -> str:
     return text[:MAX_DETAIL_CHARS]
 
 
-def _differing(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:
+def _differing_fields(old: msgspec.Struct, new: msgspec.Struct) -> list[str]:
     """Returns the names, as Docker's API spells them, of the fields in which two structs differ."""
     names = [name for name in old.__struct_fields__ if getattr(old, name) != getattr(new, name)]
     return [docker_name(name) for name in names]

@@ -61,7 +61,7 @@ def is_leaving(tasks: Iterable[Task], service_of: Callable[[str], Service | None
     return False
 
 
-def patience_s(service: Service, old: Task, new: Task) -> float:
+def replacement_timeout_s(service: Service, old: Task, new: Task) -> float:
     """Returns how long the ``old`` task on a drained node may keep running after its replacement ``new`` was
     created.
 

@@ -32,16 +32,21 @@ class Fitness:
         self._constraints = constraints.readable(self._placement.constraints)
         self._platforms = platforms_of(service.spec.task_template, service.spec.pyswarm.build_architecture)
         self._matching: dict[str, bool] = {}
-        self._keeping: dict[str, bool] = {}
+        self._can_keep_tasks: dict[str, bool] = {}
         self.late_refusal = _why_not_start_first(service)
-        self._is_choosy = _may_fit_one_node_only(service)
-        if self._platforms and service.spec.mode.is_global and nodes and not any(map(self._takes, nodes.values())):
+        self._may_fit_one_node = _may_fit_one_node_only(service)
+        if (
+            self._platforms
+            and service.spec.mode.is_global
+            and nodes
+            and not any(map(self._is_active_and_matches, nodes.values()))
+        ):
             # No node can run this image, so platforms are ignored here. Otherwise an update to the image would
             # stop all tasks at once, and complete. This way the scheduler refuses the first new task, and the
             # other tasks keep running.
             self._platforms = ()
 
-    def _takes(self, node: Node) -> bool:
+    def _is_active_and_matches(self, node: Node) -> bool:
         return node.spec.availability is NodeAvailability.ACTIVE and self.matches(node)
 
     def matches(self, node: Node) -> bool:
@@ -84,10 +89,10 @@ class Fitness:
 
         This is a quick, cached check. If it returns False, ``lost_because`` has to decide.
         """
-        known = self._keeping.get(task.node_id)
+        known = self._can_keep_tasks.get(task.node_id)
         if known is None:
             node = self._nodes.get(task.node_id)
-            known = self._keeping[task.node_id] = (
+            known = self._can_keep_tasks[task.node_id] = (
                 node is not None
                 and node.status.state is not NodeState.DOWN
                 and node.spec.availability is not NodeAvailability.DRAIN
@@ -114,11 +119,11 @@ class Fitness:
         if node.spec.availability is NodeAvailability.ACTIVE:
             if task.id in self._overbooked:
                 return act.NODE_TOO_SMALL
-            if self._is_unfit(node) and not self._met_its_own(task, node):
+            if self._is_unfit(node) and not self._meets_old_constraints(task, node):
                 return act.NODE_UNFIT
         return ""
 
-    def may_go_on(self, task: Task) -> bool:
+    def keeps_until_replaced(self, task: Task) -> bool:
         """Returns whether a task on a node that is down should be kept until another node has taken its
         replacement.
 
@@ -127,7 +132,7 @@ class Fitness:
         """
         node = self._nodes.get(task.node_id)
         return (
-            (self._is_choosy or bool(added_volumes(task.spec)))
+            (self._may_fit_one_node or bool(added_volumes(task.spec)))
             and node is not None
             and node.status.state is NodeState.DOWN
             and (node.status.is_away or node.runs_on)
@@ -147,7 +152,7 @@ class Fitness:
             return True
         return self._constraints is not None and not self.meets_constraints(node)
 
-    def _met_its_own(self, task: Task, node: Node) -> bool:
+    def _meets_old_constraints(self, task: Task, node: Node) -> bool:
         """Returns whether the task has an older placement than its service, whose constraints the node still
         meets.
 

@@ -57,32 +57,32 @@ class VersionFollower(StoreLoop):
 
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
-        self._suspects: dict[str, None] = {}
+        self._to_check: dict[str, None] = {}
         #: For each stack, the monotonic time at which its deploying client last changed something.
         self._deployed_s: dict[str, float] = {}
 
     async def begin(self, view: View) -> None:
-        self._suspects = {s.id: None for s in view.services.values() if followed(s.spec.task_template)}
+        self._to_check = {s.id: None for s in view.services.values() if followed(s.spec.task_template)}
         self._deployed_s = {}
 
     def handle(self, event: Event) -> None:
         old, new = event.old, event.new
         if isinstance(new, Service):
             if followed(new.spec.task_template):
-                self._suspects[new.id] = None
+                self._to_check[new.id] = None
             stack = new.spec.labels.get(STACK_LABEL)
             if stack and (not isinstance(old, Service) or old.spec != new.spec):
                 self._deployed_s[stack] = self.clock.monotonic()
         elif isinstance(new, Secret | Config) and old is None and new.number > 1:
             if new.deployed_with:
                 self._deployed_s[new.deployed_with] = self.clock.monotonic()
-            self._suspects.update((service.id, None) for service in users_of(self.store.view, new))
+            self._to_check.update((service.id, None) for service in users_of(self.store.view, new))
 
     async def tick(self) -> None:
         view = self.store.view
         due: list[str] = []
         waiting: dict[str, None] = {}
-        for service_id in self._suspects:
+        for service_id in self._to_check:
             service = view.services.get(service_id)
             found = due_for(view, service) if service is not None else None
             if found is None:
@@ -95,11 +95,11 @@ class VersionFollower(StoreLoop):
             else:
                 due.append(service_id)
             await self.slices.pause()
-        self._suspects = waiting
+        self._to_check = waiting
         if not waiting:
             over_s = self.clock.monotonic() - DEPLOYMENT_TIMEOUT_S
             self._deployed_s = {stack: at_s for stack, at_s in self._deployed_s.items() if at_s > over_s}
-        await self.store.update_each(due, _carry_out, reason="versions")
+        await self.store.update_each(due, _apply_new_versions, reason="versions")
 
     def _wait_s(self, stack: str, created_s: float) -> float:
         """Returns how many more seconds to wait for the client that deploys a stack before applying a new version.
@@ -113,7 +113,7 @@ class VersionFollower(StoreLoop):
         return last_s + DEPLOYMENT_TIMEOUT_S - now_s
 
 
-def _carry_out(tx: Transaction, service_id: str) -> bool:
+def _apply_new_versions(tx: Transaction, service_id: str) -> bool:
     """Gives the service the newest versions of its secrets and configs. Returns False if no update is due."""
     service = tx.view.services.get(service_id)
     found = due_for(tx.view, service) if service is not None else None

@@ -23,7 +23,7 @@ from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
 from pyswarm.manager.tasks.orchestrator.drain import drains_start_first, is_leaving
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness, overbooked
 from pyswarm.manager.tasks.orchestrator.plan import plan_removed, plan_service, plan_touched
-from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, listens, waits_for
+from pyswarm.manager.tasks.orchestrator.plan_dependencies import is_gated, waits_for, watches_dependencies
 from pyswarm.manager.tasks.orchestrator.plan_rollback import is_active
 from pyswarm.manager.tasks.orchestrator.plan_sidecar import plan_sidecar
 from pyswarm.manager.tasks.orchestrator.timers import PlanTimers
@@ -53,12 +53,12 @@ class Dependents:
         """Updates the index after a service was created (``old`` is None), changed, or removed (``new`` is
         None).
         """
-        if old is not None and listens(old):
+        if old is not None and watches_dependencies(old):
             for dependency in old.spec.pyswarm.depends_on:
                 self._waiting[dependency.service].discard(old.id)
                 if not self._waiting[dependency.service]:
                     del self._waiting[dependency.service]
-        if new is not None and listens(new):
+        if new is not None and watches_dependencies(new):
             for dependency in new.spec.pyswarm.depends_on:
                 self._waiting[dependency.service].add(new.id)
         if old is not None:
@@ -95,7 +95,7 @@ class Orchestrator(StoreLoop):
         self._dirty: dict[str, Slots] = {}
         self._calm: set[str] = set()
         self._global: set[str] = set()
-        self._wakes = PlanTimers()
+        self._timers = PlanTimers()
         #: By node ID, the IDs of the tasks whose reservations the node can no longer meet.
         self._overbooked: dict[str, frozenset[str]] = {}
         self._dependents = Dependents()
@@ -114,13 +114,13 @@ class Orchestrator(StoreLoop):
         self._dirty = dict.fromkeys(service.id for service in services)
         self._calm = set()
         self._global = {service.id for service in services if service.spec.mode.is_global}
-        self._wakes = PlanTimers()
+        self._timers = PlanTimers()
         self._dependents = Dependents(services)
         self._owners = {}
         self._dirty.update(dict.fromkeys(t.service_id for t in tasks if t.service_id))
         self._overbooked = {}
         for node in nodes:
-            self._note_room(node.id, node)
+            self._update_overbooked(node.id, node)
             await self.slices.pause()
 
     def handle(self, event: Event) -> None:
@@ -130,10 +130,9 @@ class Orchestrator(StoreLoop):
                 event.obj, old if isinstance(old, Service) else None, new if isinstance(new, Service) else None
             )
         elif isinstance(event.obj, Task):
-            if not (isinstance(old, Task) and isinstance(new, Task)) or _counts(old) != _counts(new):
-                self._mark_dependents(event.obj.service_name)
-            if self._matters(old if isinstance(old, Task) else None, new if isinstance(new, Task) else None):
-                self._mark(event.obj.service_id, event.obj.slot_key)
+            self._task_changed(
+                event.obj, old if isinstance(old, Task) else None, new if isinstance(new, Task) else None
+            )
         elif isinstance(event.obj, Node):
             self._node_changed(
                 event.obj.id, old if isinstance(old, Node) else None, new if isinstance(new, Node) else None
@@ -150,12 +149,18 @@ class Orchestrator(StoreLoop):
         for service_id in self._dependents.sharing_with(service):
             self._mark(service_id)
 
+    def _task_changed(self, task: Task, old: Task | None, new: Task | None) -> None:
+        if old is None or new is None or _dependency_fields(old) != _dependency_fields(new):
+            self._mark_dependents(task.service_name)
+        if self._task_change_matters(old, new):
+            self._mark(task.service_id, task.slot_key)
+
     def _node_changed(self, node_id: str, old: Node | None, new: Node | None) -> None:
-        former, present = _judged(old), _judged(new)
+        former, present = _planning_fields(old), _planning_fields(new)
         if former == present and (old is None or new is None or old.status.state is new.status.state):
             return
         if old is None or new is None or old.description.resources != new.description.resources:
-            self._note_room(node_id, new)
+            self._update_overbooked(node_id, new)
         for service_id in self._global:
             self._mark(service_id, node_id)
         if former != present:
@@ -164,7 +169,7 @@ class Orchestrator(StoreLoop):
             for task in sorted(self.store.view.tasks.by_node(node_id), key=lambda task: task.service_id):
                 self._mark(task.service_id, task.slot_key)
 
-    def _note_room(self, node_id: str, node: Node | None) -> None:
+    def _update_overbooked(self, node_id: str, node: Node | None) -> None:
         """Recomputes which of the node's tasks no longer fit its resources."""
         evicted = overbooked(node, self.store.view.tasks.by_node(node_id)) if node is not None else None
         if evicted:
@@ -185,11 +190,11 @@ class Orchestrator(StoreLoop):
             slots[slot] = None
 
     async def tick(self) -> None:
-        for service_id, slot in self._wakes.take(self.clock.monotonic()):
+        for service_id, slot in self._timers.take(self.clock.monotonic()):
             self._mark(service_id, slot)
         while self._dirty:
             await self._commit(await self._plan_some())
-        if (next_s := self._wakes.next_s()) is not None:
+        if (next_s := self._timers.next_s()) is not None:
             self.wake_in(next_s - self.clock.monotonic())
 
     async def _plan_some(self) -> list[Step]:
@@ -208,7 +213,7 @@ class Orchestrator(StoreLoop):
                 self._calm.add(service_id)
             else:
                 self._calm.discard(service_id)
-            self._wakes.set(service_id, slots, None if plan.wake_at_s is None else ahead_s + plan.wake_at_s)
+            self._timers.set(service_id, slots, None if plan.wake_at_s is None else ahead_s + plan.wake_at_s)
             steps.extend(plan.steps)
             await self.slices.pause()
         return steps
@@ -225,7 +230,7 @@ class Orchestrator(StoreLoop):
             return Plan(steps)
         limited = service.spec.task_template.placement.max_replicas > 0
         nodes = _nodes_of(view, None if service.spec.mode.is_global or limited else tasks)
-        (now_s, since_s), evicted = self._times(), self._evicted()
+        (now_s, since_s), evicted = self._times(), self._overbooked_task_ids()
         if dependency := dependency_gone_back(view, service, timestamp(now_s)):
             return Plan(
                 (Step(service, (RollBack(f"update rolled back: its dependency {dependency} went back"),)),)
@@ -243,7 +248,7 @@ class Orchestrator(StoreLoop):
             evicted,
             since_s,
             is_upgraded=self._is_upgraded(),
-            emptying=_emptying(view, nodes, now_s),
+            emptying=_emptying_node_ids(view, nodes, now_s),
         )
         if max(len(tasks), service.spec.replicas, service.spec.completions) <= LARGE_SERVICE_TASKS:
             return plan()
@@ -285,10 +290,10 @@ class Orchestrator(StoreLoop):
             tasks,
             nodes,
             now_s,
-            self._evicted(),
+            self._overbooked_task_ids(),
             since_s,
             is_upgraded=self._is_upgraded(),
-            emptying=_emptying(view, nodes, now_s),
+            emptying=_emptying_node_ids(view, nodes, now_s),
         )
 
     def _is_upgraded(self) -> bool:
@@ -320,7 +325,7 @@ class Orchestrator(StoreLoop):
         for service_id in (*self._dependents.of(name), *sidecars):
             self._mark(service_id)
 
-    def _evicted(self) -> frozenset[str]:
+    def _overbooked_task_ids(self) -> frozenset[str]:
         """Returns the IDs of all tasks whose node no longer has the resources that they reserve."""
         return frozenset().union(*self._overbooked.values())
 
@@ -334,7 +339,7 @@ class Orchestrator(StoreLoop):
             if step.service is not None and not tasks:
                 self._mark(step.service.id)
 
-    def _matters(self, old: Task | None, new: Task | None) -> bool:
+    def _task_change_matters(self, old: Task | None, new: Task | None) -> bool:
         """Returns whether a change of a task requires its slot to be planned again.
 
         Most changes are only a task's progress towards running, and need no plan. During a rolling update every
@@ -391,9 +396,10 @@ class Orchestrator(StoreLoop):
 
 
 def _was_stopped_from_outside(task: Task) -> bool:
-    """Returns whether something other than the orchestrator has stopped the task, such as the scheduler.
+    """Returns whether the task was stopped for one of a few reasons that arise outside the orchestrator.
 
-    A task that was marked as orphaned, as a failover does, counts too.
+    That is so if the scheduler has stopped the task, another copy of its volume was adopted, or the task was
+    marked as orphaned, as in a failover.
     """
     is_orphaned = task.status.state is TaskState.ORPHANED
     return is_orphaned or task.stop_reason in (VOLUME_ADOPTED, SIDECAR_UNFIT, GROUP_ELSEWHERE)
@@ -410,10 +416,12 @@ def _nodes_of(view: View, tasks: Iterable[Task] | None) -> dict[str, Node]:
     return {node_id: node for node_id, node in task_nodes.items() if node is not None}
 
 
-def _emptying(view: View, nodes: Mapping[str, Node], now_s: float) -> frozenset[str]:
+def _emptying_node_ids(view: View, nodes: Mapping[str, Node], now_s: float) -> frozenset[str]:
     """Returns the IDs of the nodes that are drained start-first and still run tasks without data."""
     drained = (node.id for node in nodes.values() if drains_start_first(node))
-    return frozenset(each for each in drained if is_leaving(view.tasks.by_node(each), view.services.get, now_s))
+    return frozenset(
+        node_id for node_id in drained if is_leaving(view.tasks.by_node(node_id), view.services.get, now_s)
+    )
 
 
 def _is_down(node: Node | None) -> bool:
@@ -421,12 +429,12 @@ def _is_down(node: Node | None) -> bool:
     return node is None or node.status.state is NodeState.DOWN
 
 
-def _counts(task: Task) -> tuple[TaskState, bool, bool]:
+def _dependency_fields(task: Task) -> tuple[TaskState, bool, bool]:
     """Returns the fields of a task that dependent services wait for, so that a change of them can be detected."""
     return task.status.state, task.is_wanted, task.is_serving
 
 
-def _judged(node: Node | None) -> tuple[object, ...]:
+def _planning_fields(node: Node | None) -> tuple[object, ...]:
     """Returns the fields of a node that the orchestrator's plans depend on, so that a change can be detected.
 
     These fields decide whether tasks stay on the node, and whether their replacements have to wait for them.

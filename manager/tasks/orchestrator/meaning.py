@@ -29,15 +29,15 @@ _STOP_GRACE_NS: Final = 10 * SECOND_NS
 _PROPAGATION: Final = "rprivate"
 
 
-def means_same(one: TaskSpec, other: TaskSpec) -> bool:
+def means_same(spec: TaskSpec, other: TaskSpec) -> bool:
     """Returns whether two task specs are equivalent, so that a field left unset equals its default value."""
-    first, second = one.container_spec, other.container_spec
-    if one.force_update != other.force_update or any(getattr(first, n) != getattr(second, n) for n in _TELLING):
+    first, second = spec.container_spec, other.container_spec
+    if spec.force_update != other.force_update or any(getattr(first, n) != getattr(second, n) for n in _TELLING):
         return False
-    return _written_out(one) == _written_out(other)
+    return _normalized(spec) == _normalized(other)
 
 
-def _written_out(spec: TaskSpec) -> TaskSpec:
+def _normalized(spec: TaskSpec) -> TaskSpec:
     """Returns the spec in a normal form for comparing: with defaults filled in, and without the image's
     volumes.
     """

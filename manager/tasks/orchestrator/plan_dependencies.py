@@ -21,9 +21,9 @@ def is_gated(service: Service) -> bool:
     return bool(service.spec.pyswarm.depends_on) and service.dependencies_met is None
 
 
-def listens(service: Service) -> bool:
+def watches_dependencies(service: Service) -> bool:
     """Returns whether the service has to be planned again when one of its dependencies changes."""
-    return is_gated(service) or (is_active(service) and any(_runs_again(service)))
+    return is_gated(service) or (is_active(service) and any(_awaited_jobs(service)))
 
 
 def waits_for(service: Service, find: Find) -> str:
@@ -34,10 +34,10 @@ def waits_for(service: Service, find: Find) -> str:
     """
     dependencies = service.spec.pyswarm.depends_on
     if not is_gated(service):
-        dependencies = tuple(d for d in _runs_again(service) if find(d.service) is not None)
+        dependencies = tuple(d for d in _awaited_jobs(service) if find(d.service) is not None)
     # The agent holds a sidecar for its owner, whose task may not run before the sidecar listens on its port.
     owner = service.spec.task_template.pyswarm.network_service
-    missing = [text for text in (_missing(d, find) for d in dependencies if d.service != owner) if text]
+    missing = [text for text in (_describe_unmet(d, find) for d in dependencies if d.service != owner) if text]
     return f"waiting for {', '.join(missing)}" if missing else ""
 
 
@@ -46,11 +46,11 @@ def is_met(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> b
 
     ``tasks`` are all stored tasks of that service.
     """
-    there, wanted = _count(dependency, service, tasks)
-    return there >= wanted
+    reached, wanted = _count(dependency, service, tasks)
+    return reached >= wanted
 
 
-def _runs_again(service: Service) -> Iterator[Dependency]:
+def _awaited_jobs(service: Service) -> Iterator[Dependency]:
     """Yields the dependencies on jobs that must complete, for which an update of the service waits.
 
     Yields none during a rollback, because the previous spec did not need the jobs' new runs.
@@ -59,7 +59,7 @@ def _runs_again(service: Service) -> Iterator[Dependency]:
         yield from (d for d in service.spec.pyswarm.depends_on if d.condition == "completed")
 
 
-def _missing(dependency: Dependency, find: Find) -> str:
+def _describe_unmet(dependency: Dependency, find: Find) -> str:
     """Describes an unmet dependency, as in ``db to be healthy (0 of 1 tasks)``; returns an empty string if it is
     met.
     """
@@ -72,10 +72,10 @@ def _missing(dependency: Dependency, find: Find) -> str:
         return f"{name} to be completed, which is no job"
     if dependency.condition != "completed" and service.schedule is not None:
         return ""  # it may not run for months
-    there, wanted = _count(dependency, service, tasks)
-    if there >= wanted:
+    reached, wanted = _count(dependency, service, tasks)
+    if reached >= wanted:
         return ""
-    return f"{name} to be {dependency.condition} ({there} of {wanted} tasks)"
+    return f"{name} to be {dependency.condition} ({reached} of {wanted} tasks)"
 
 
 def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> tuple[int, int]:
@@ -86,21 +86,21 @@ def _count(dependency: Dependency, service: Service, tasks: Sequence[Task]) -> t
         if not tasks and service.schedule == ScheduleStatus():
             return 0, 0  # no run is to come, as after a rollback of its project
     if dependency.condition == "completed":
-        there = _slots(t for t in tasks if t.status.state is TaskState.COMPLETE)
+        reached = _slots(t for t in tasks if t.status.state is TaskState.COMPLETE)
     elif dependency.condition == "healthy":
         # A task with a health check is running only once it is healthy.
-        there = _slots(t for t in tasks if t.is_serving)
+        reached = _slots(t for t in tasks if t.is_serving)
     else:
-        there = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
+        reached = _slots(t for t in tasks if t.status.state in (TaskState.RUNNING, TaskState.COMPLETE))
     if service.spec.mode.is_global:
         # A global service's slots are known only from its tasks. If it has no task yet, one task is awaited.
         known = {t.slot_key for t in tasks if t.is_wanted or t.status.state is TaskState.COMPLETE}
-        return len(there & known), max(len(known), 1)
+        return len(reached & known), max(len(known), 1)
     wanted = service.spec.replicas
     if service.spec.mode.is_job:
         all_at_once = min(service.spec.max_concurrent, service.spec.completions)
         wanted = service.spec.completions if dependency.condition == "completed" else all_at_once
-    return min(len(there), wanted), wanted
+    return min(len(reached), wanted), wanted
 
 
 def _slots(tasks: Iterable[Task]) -> set[int | str]:

@@ -27,7 +27,7 @@ MAX_COUNTED = 100
 MAX_IMAGES = 3
 
 
-def lost_at_s(node: Node) -> float | None:
+def orphaned_at_s(node: Node) -> float | None:
     """Returns the time at which the node's tasks are orphaned if it stays down, or None if the node is not
     down.
     """
@@ -51,10 +51,10 @@ def plan_reap(
     steps: list[Step] = []
     kept: list[Task] = []
     for task in tasks:
-        if lost := _given_up(task, service, nodes, now_s):
+        if lost := _orphan_reason(task, service, nodes, now_s):
             steps.append(Step(None, (act.OrphanTask(task, lost),)))
             kept.append(task)
-        elif _is_over(task, service):
+        elif _is_obsolete(task, service):
             steps.append(Step(None, (act.DeleteTask(task),)))
         else:
             kept.append(task)
@@ -64,7 +64,7 @@ def plan_reap(
     return tuple(steps)
 
 
-def _given_up(task: Task, service: Service | None, nodes: Mapping[str, Node], now_s: float) -> str:
+def _orphan_reason(task: Task, service: Service | None, nodes: Mapping[str, Node], now_s: float) -> str:
     """Returns the reason for marking the task as orphaned now, or an empty string if it is not to be marked.
 
     A task that has not ended is orphaned if its node was removed or has been down for a day, because the node will
@@ -75,7 +75,7 @@ def _given_up(task: Task, service: Service | None, nodes: Mapping[str, Node], no
     node = nodes.get(task.node_id)
     if node is None:
         return "the task's node was removed from the swarm"
-    at_s = lost_at_s(node)
+    at_s = orphaned_at_s(node)
     if at_s is None or at_s > now_s:
         return ""
     if task.is_wanted and (not task.service_id or node.runs_on):
@@ -85,7 +85,7 @@ def _given_up(task: Task, service: Service | None, nodes: Mapping[str, Node], no
     return "the task's node was down for 24 hours"
 
 
-def _is_over(task: Task, service: Service | None) -> bool:
+def _is_obsolete(task: Task, service: Service | None) -> bool:
     """Returns whether the task's record can be deleted regardless of the history limit.
 
     That is so if the task has ended and its service or slot was removed, or if it was never placed and is no
@@ -117,15 +117,17 @@ def _too_old(kept: Sequence[Task], service: Service, history_limit: int, now_s: 
     """
     ordered = sorted(kept, key=lambda t: (t.created_at, t.id))
     if PROJECT_LABEL in service.spec.labels:
-        history_limit = min(history_limit, _of_recent_images(ordered))
-    excess = len(kept) - max(history_limit, _counted(ordered, service.spec.task_template.restart_policy, now_s))
+        history_limit = min(history_limit, _count_with_recent_images(ordered))
+    excess = len(kept) - max(
+        history_limit, _needed_by_restart_policy(ordered, service.spec.task_template.restart_policy, now_s)
+    )
     if excess <= 0:
         return ()
     ended = [t for t in ordered[:-1] if t.status.state.ended and not t.is_wanted and not _completed(t, service)]
     return ended[:excess]
 
 
-def _of_recent_images(ordered: Sequence[Task]) -> int:
+def _count_with_recent_images(ordered: Sequence[Task]) -> int:
     """Returns how many of the newest tasks use no more than ``MAX_IMAGES`` different images between them.
 
     ``ordered`` has the oldest task first.
@@ -138,7 +140,7 @@ def _of_recent_images(ordered: Sequence[Task]) -> int:
     return len(ordered)
 
 
-def _counted(ordered: Sequence[Task], policy: RestartPolicy, now_s: float) -> int:
+def _needed_by_restart_policy(ordered: Sequence[Task], policy: RestartPolicy, now_s: float) -> int:
     """Returns how many of a slot's newest records must stay so that the restart policy can count recent restarts.
 
     Returns 0 unless the policy has both a maximum of attempts and a window.

@@ -15,7 +15,7 @@ from pyswarm.common.types import Task, TaskState
 from pyswarm.manager.tasks.orchestrator import actions as act
 from pyswarm.manager.tasks.orchestrator.actions import Plan
 from pyswarm.manager.tasks.orchestrator.capacity import count_room
-from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, patience_s
+from pyswarm.manager.tasks.orchestrator.drain import NOT_REPLACED, POLL_S, replacement_timeout_s
 from pyswarm.manager.tasks.orchestrator.move import MOVED, NOT_MOVED, move_among
 from pyswarm.manager.tasks.orchestrator.plan_rollback import config_of, is_active
 from pyswarm.manager.tasks.orchestrator.plan_slots import NO_ROOM, PlanContext, PlannedSlot, grouped, steps_of
@@ -105,7 +105,7 @@ def _make_room(planning: PlanContext, slots: Sequence[PlannedSlot]) -> None:
     created = sum(1 for slot in slots if slot.created is not None and not slot.created.replaces)
     planning.room = count_room(planning.service, planning.fitness, planning.nodes, wanted, created)
     for slot in slots:
-        if planning.room.is_short and slot.let_go():
+        if planning.room.is_short and slot.stop_to_make_room():
             planning.room.give()
 
 
@@ -132,7 +132,7 @@ def _limit_wait(planning: PlanContext, slot: PlannedSlot) -> None:
         new = next((task for task in slot.wanted if task not in slot.leaving), None)
         if new is None:
             continue
-        due_s = planning.past_s(new.created_at) + patience_s(planning.service, old, new)
+        due_s = planning.past_s(new.created_at) + replacement_timeout_s(planning.service, old, new)
         if planning.now_s >= due_s:
             slot.stop(old, f"{act.NODE_DRAINED} ({NOT_REPLACED})", planning.node_name(old))
         else:
@@ -148,8 +148,8 @@ def _fill(planning: PlanContext, slots: dict[int, PlannedSlot], missing: int) ->
     """
     stopped = (act.SERVICE_STOPPED, act.SERVICE_STARTED)
     former = [s for s in slots.values() if not s.alive and s.tasks and s.tasks[-1].stop_reason in stopped]
-    for each in sorted(former, key=lambda s: s.number)[:missing]:
-        each.create(act.SCALE)
+    for reused in sorted(former, key=lambda s: s.number)[:missing]:
+        reused.create(act.SCALE)
         missing -= 1
     number = 0
     while missing:

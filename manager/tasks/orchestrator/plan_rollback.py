@@ -164,14 +164,14 @@ def is_aside(spec: ServiceSpec, present: ServiceSpec) -> bool:
     return spec != present and replace(spec, labels=present.labels, mode=present.mode) == present
 
 
-def _wants_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
+def _wants_same_tasks(spec: ServiceSpec, other: ServiceSpec) -> bool:
     """Returns whether two service specs ask for equivalent tasks and the same endpoint.
 
     The counter of forced updates and the versions of secrets and configs are ignored.
     """
-    template = replace(one.task_template, force_update=other.task_template.force_update)
+    template = replace(spec.task_template, force_update=other.task_template.force_update)
     template = with_versions(template, followed(other.task_template))
-    return means_same(template, other.task_template) and one.endpoint_spec == other.endpoint_spec
+    return means_same(template, other.task_template) and spec.endpoint_spec == other.endpoint_spec
 
 
 def completed(service: Service, at: datetime, failing: int = 0) -> UpdateStatus:

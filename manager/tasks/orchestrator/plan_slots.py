@@ -177,8 +177,8 @@ class PlannedSlot:
 
     # A plan of a large service makes many slots.
     __slots__ = (
-        "_away", "_former", "_is_open", "_planning", "actions", "created", "done", "gave_up", "leaving", "node_id",
-        "number", "settled", "tasks", "wanted",
+        "_former", "_is_open", "_planning", "_unreachable", "actions", "created", "done", "gave_up", "leaving",
+        "node_id", "number", "settled", "tasks", "wanted",
     )  # fmt: skip
 
     def __init__(
@@ -200,7 +200,7 @@ class PlannedSlot:
         self._is_open = not node_id or planning.fitness.is_open(planning.nodes.get(node_id))
         self.wanted: list[Task] = []
         #: Tasks that may still run on a node that is down. They are stopped only once the replacement is placed.
-        self._away: list[Task] = []
+        self._unreachable: list[Task] = []
         #: Tasks in ``wanted`` that leave a drained node, and end as soon as another task of the slot runs.
         self.leaving: list[Task] = []
         #: Whether a job's slot has completed.
@@ -248,7 +248,7 @@ class PlannedSlot:
     @property
     def lacks_address(self) -> bool:
         """Whether the slot's task waits for a network address that only a task of another slot can release."""
-        return any(task.waits_for_address for task in self.wanted) and self._stopping() is None
+        return any(task.waits_for_address for task in self.wanted) and self._blocking_task() is None
 
     def stop(self, task: Task, why: str, detail: str = "") -> None:
         """Adds the action that shuts down one of the slot's wanted tasks, with ``why`` as its stop reason."""
@@ -281,11 +281,11 @@ class PlannedSlot:
     def _hold_reason(self, delay_s: float, replaces: str) -> str:
         """Returns what a new task of the slot has to wait for, or an empty string if it can start at once."""
         # This call comes first in any case, because it also requests a plan for when a task counts as hanging.
-        stopping = self._stopping()
+        stopping = self._blocking_task()
         if self._planning.waits_for:
             return self._planning.waits_for
-        if self._away:
-            return f"another node to take it, as task {self._away[0].id} may still run"
+        if self._unreachable:
+            return f"another node to take it, as task {self._unreachable[0].id} may still run"
         if replaces:
             return f"the end of task {replaces}, which it replaces"
         if stopping is not None:
@@ -297,14 +297,14 @@ class PlannedSlot:
     def promote(self) -> None:
         """Adds the actions that start the slot's held tasks, if they have nothing more to wait for."""
         held = [task for task in self.wanted if task.desired_state is TaskState.READY]
-        if not held or self._away or self._stopping() is not None:
+        if not held or self._unreachable or self._blocking_task() is not None:
             return
         if self.successor is not None:
             return
         for task in held:
-            due_s = self._due_s(task)
+            due_s = self._delay_ends_at_s(task)
             if self._planning.waits_for:
-                self._go_on_waiting(task)
+                self._update_waiting_text(task)
             elif due_s > self._planning.now_s:
                 self._planning.wake_at(due_s)
             else:
@@ -319,12 +319,12 @@ class PlannedSlot:
         successor = self.successor
         if successor is None:
             return False
-        if (due_s := self._due_s(successor)) > self._planning.now_s:
+        if (due_s := self._delay_ends_at_s(successor)) > self._planning.now_s:
             self._planning.wake_at(due_s)
             return False
         replaced = [task for task in self.wanted if task is not successor]
         needs_address = successor.waits_for_address and set(successor.network_ids) <= set(replaced[0].network_ids)
-        if not (successor.status.state is TaskState.READY or needs_address) or self._stopping() is not None:
+        if not (successor.status.state is TaskState.READY or needs_address) or self._blocking_task() is not None:
             return False
         if start_first and not needs_address:
             self.actions.append(act.ChangeTask(successor, self._planning.goal))
@@ -333,7 +333,7 @@ class PlannedSlot:
             self.stop(task, act.UPDATE, changes_of(task, self._planning.service))
         return True
 
-    def _go_on_waiting(self, task: Task) -> None:
+    def _update_waiting_text(self, task: Task) -> None:
         """Updates the text that says which services a held task waits for.
 
         The text changes often, so it is updated once a second at most, and less often in a large service.
@@ -341,14 +341,14 @@ class PlannedSlot:
         text = self._planning.waits_for
         if task.waiting_for == text:
             return
-        said_s = self._planning.past_s(task.updated_at) if task.waiting_for else 0.0
-        due_s = said_s + max(1.0, self._planning.service.spec.replicas / HOLD_TEXTS_PER_S)
+        updated_s = self._planning.past_s(task.updated_at) if task.waiting_for else 0.0
+        due_s = updated_s + max(1.0, self._planning.service.spec.replicas / HOLD_TEXTS_PER_S)
         if self._planning.now_s < due_s:
             self._planning.wake_at(due_s)
         else:
             self.actions.append(act.WaitFor(task, text))
 
-    def _due_s(self, task: Task) -> float:
+    def _delay_ends_at_s(self, task: Task) -> float:
         """Returns the time at which the task's restart delay ends, or the current time if it has no delay."""
         # Stored times are rounded, so the present time has to be rounded too.
         if task.reason != act.RESTART or task.created_at > timestamp(self._planning.now_s):
@@ -356,13 +356,13 @@ class PlannedSlot:
             return self._planning.now_s
         return task.created_at.timestamp() + self._planning.policy.effective_delay_s
 
-    def _is_held(self, task: Task) -> bool:
+    def _is_in_restart_delay(self, task: Task) -> bool:
         """Returns whether the task is held and its restart delay is not over yet.
 
         The node prepares the task meanwhile. If that fails, for example because the image is missing, the next
         task must not be created before the delay is over.
         """
-        return task.desired_state is TaskState.READY and self._due_s(task) > self._planning.now_s
+        return task.desired_state is TaskState.READY and self._delay_ends_at_s(task) > self._planning.now_s
 
     def remove(self) -> None:
         """Plans the removal of the slot: its tasks are stopped, and the reaper then deletes their records."""
@@ -383,7 +383,7 @@ class PlannedSlot:
             return not any(self._planning.is_clean(t) for t in self.wanted)
         return self.settled and not self._planning.is_clean(self.tasks[-1])
 
-    def _stopping(self) -> Task | None:
+    def _blocking_task(self) -> Task | None:
         """Returns a task of the slot that is no longer wanted, and that the next task must wait for; None if there
         is none.
         """
@@ -411,7 +411,7 @@ class PlannedSlot:
             return
         self.done = self._planning.is_job and any(t.status.state is TaskState.COMPLETE for t in self.tasks)
         ended, loss = self._examine_wanted_tasks()
-        refusal = self._refusal(ended[-1]) if ended else ""
+        refusal = self._restart_refusal(ended[-1]) if ended else ""
         for task in ended:
             self.stop(task, act.NOT_RESTARTED + refusal if refusal else act.ENDED, end_of(task))
         if self.done or any(task.is_placed for task in self.wanted):
@@ -437,7 +437,7 @@ class PlannedSlot:
                 continue
             self.wanted.append(task)
             if task.status.state.ended and task.status.state is not TaskState.ORPHANED:
-                if not self._is_held(task):
+                if not self._is_in_restart_delay(task):
                     ended.append(task)
             elif self.done:
                 self.stop(task, act.COMPLETED)
@@ -455,18 +455,18 @@ class PlannedSlot:
 
         An up-to-date task is set aside if it may still run on a node that is down, and perhaps fits nowhere else.
         """
-        if self._planning.fitness.may_go_on(task) and self._planning.is_clean(task):
+        if self._planning.fitness.keeps_until_replaced(task) and self._planning.is_clean(task):
             self.wanted.remove(task)
-            self._away.append(task)
+            self._unreachable.append(task)
         else:
             self.stop(task, reason, self._planning.node_name(task))
 
     def _stop_unreachable_tasks(self) -> None:
         """Stops the tasks on nodes that are down, which were kept in case no other node could replace them."""
-        for task in self._away:
+        for task in self._unreachable:
             node_name = self._planning.node_name(task)
             self.actions.append(act.ChangeTask(task, TaskState.SHUTDOWN, act.NODE_DOWN, node_name))
-        self._away = []
+        self._unreachable = []
 
     def _refill(self, ended: list[Task], refusal: str, loss: _NodeLoss | None) -> None:
         """Creates a task in a slot whose task has lost its node or has ended, or notes that it is not restarted.
@@ -506,8 +506,8 @@ class PlannedSlot:
         if new:
             self._keep_one_new_task(new)
             return
-        goes_on = not self._planning.paused or bool(self.leaving)
-        if goes_on and any(self._is_new(t) for t in ended):
+        may_retry = not self._planning.paused or bool(self.leaving)
+        if may_retry and any(self._is_new(t) for t in ended):
             self._retry_replacement(ended[-1], refusal)
         if not self.gave_up and self.wanted:
             self.gave_up = any(self._was_refused(t) for t in self.tasks)
@@ -553,7 +553,7 @@ class PlannedSlot:
         """Whether the slot runs on a node that is being drained, and has no replacement yet."""
         return bool(self.leaving) and self.created is None and len(self.leaving) == len(self.wanted)
 
-    def let_go(self) -> bool:
+    def stop_to_make_room(self) -> bool:
         """Stops the slot's running task if the task that should run beside it has no node yet.
 
         This makes room for the new task. Returns False, and does nothing, if the slot has no such pair of tasks.
@@ -583,7 +583,7 @@ class PlannedSlot:
             and task.stop_reason.startswith(act.NOT_RESTARTED)
         )
 
-    def _refusal(self, task: Task) -> str:
+    def _restart_refusal(self, task: Task) -> str:
         """Returns why the restart policy does not replace an ended task, or an empty string if it does."""
         policy = self._planning.policy
         if policy.condition == "none":

@@ -35,7 +35,7 @@ from pyswarm.manager.tasks.orchestrator.version_watch import crashed, has_new_cr
 StatusAction = act.SetUpdateStatus | act.RollBack
 
 #: The reasons for creating a task that is not part of an update.
-_MORE = (act.SCALE, act.NODE_FITS, MADE_BY_REBALANCE)
+_NOT_AN_UPDATE = (act.SCALE, act.NODE_FITS, MADE_BY_REBALANCE)
 
 
 def begin_update(planning: PlanContext, tasks: Sequence[Task]) -> StatusAction | None:
@@ -104,8 +104,8 @@ def plan_update(
         # ran.
         return act.SetUpdateStatus(None)
     config = rollback.config_of(service)
-    begins = not rollback.is_active(service) or _waits_otherwise(planning)
-    if not begins and (late := _late(planning, slots, config)):
+    begins = not rollback.is_active(service) or _is_wait_text_outdated(planning)
+    if not begins and (late := _missed_deadline(planning, slots, config)):
         planning.paused = True
         return rollback.when_failed(service, late)
     busy = sum(1 for slot in slots if _in_progress(planning, slot, config))
@@ -115,9 +115,11 @@ def plan_update(
     _replace_next_slots(planning, dirty, capacity, config)
     if begins:
         return act.SetUpdateStatus(rollback.started(timestamp(planning.now_s), planning.update_waits_for))
-    if not dirty and not busy and _has_held(planning, slots, config):
+    if not dirty and not busy and _passed_monitoring(planning, slots, config):
         failing = sum(
-            1 for slot in slots if _is_given_up(planning, slot, config) and not _is_updated(planning, slot)
+            1
+            for slot in slots
+            if _has_tolerated_failure(planning, slot, config) and not _is_updated(planning, slot)
         )
         return act.SetUpdateStatus(rollback.completed(service, timestamp(planning.now_s), failing))
     return None
@@ -137,7 +139,7 @@ def _replace_next_slots(
         _replace(planning, slot, start_first=beside and planning.room.take())
 
 
-def _waits_otherwise(planning: PlanContext) -> bool:
+def _is_wait_text_outdated(planning: PlanContext) -> bool:
     """Returns whether the update's status has to be renewed, because it no longer says what the update waits for.
 
     Renewing the status also restarts the update's time. The text changes often, so it is renewed once a second at
@@ -242,13 +244,13 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
     A slot counts while its new task does not run yet, or has run for less than the update's delay. Replacements of
     lost or failed tasks count too, so that the update does not empty more slots while others are empty.
     """
-    if slot.created is not None and slot.created.reason not in _MORE and not slot.is_running:
-        return not _was_judged(planning, slot, config)
+    if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE and not slot.is_running:
+        return not _failure_was_tolerated(planning, slot, config)
     if (successor := slot.successor) is not None and successor.reason == act.UPDATE:
         return True  # also if it was made before the update was paused and resumed
     for task in _made_and_wanted(planning, slot):
         if task.reason != act.UPDATE:
-            if not slot.is_running and not _was_judged(planning, slot, config):
+            if not slot.is_running and not _failure_was_tolerated(planning, slot, config):
                 return True
             continue
         if not task.is_serving:
@@ -260,7 +262,7 @@ def _in_progress(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
     return False
 
 
-def _was_judged(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
+def _failure_was_tolerated(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Returns whether the slot's last task failed early, and the update has tolerated that failure.
 
     The update then does not wait for the slot's next attempt, which may fail as well. A restarted task without any
@@ -273,16 +275,16 @@ def _was_judged(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) 
     return any(task.reason == act.RESTART for task in slot.wanted)
 
 
-def _has_held(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
+def _passed_monitoring(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> bool:
     """Returns whether all updated slots are running, and the latest has run for the whole monitor period.
 
     A slot whose failure the update tolerates is not waited for, because its task may restart forever.
     """
     latest_s = 0.0
     for slot in slots:
-        if _is_given_up(planning, slot, config):
+        if _has_tolerated_failure(planning, slot, config):
             continue
-        if slot.created is not None and slot.created.reason not in _MORE:
+        if slot.created is not None and slot.created.reason not in _NOT_AN_UPDATE:
             return False
         if slot.settled or slot.gave_up or not any(_made_by_update(planning, t) for t in slot.tasks):
             continue
@@ -297,7 +299,7 @@ def _has_held(planning: PlanContext, slots: Sequence[PlannedSlot], config: Updat
     return True
 
 
-def _is_given_up(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
+def _has_tolerated_failure(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig) -> bool:
     """Returns whether one of the update's tasks has failed in this slot, and the update tolerates failures.
 
     A restarted task counts too, because the record of the failed task may have been deleted.
@@ -309,7 +311,7 @@ def _is_given_up(planning: PlanContext, slot: PlannedSlot, config: UpdateConfig)
     )
 
 
-def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
+def _missed_deadline(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateConfig) -> str:
     """Returns the failure text if the update has missed its progress deadline, and otherwise an empty string.
 
     The deadline counts from the latest progress in the store: the update began, its dependencies were met, it
@@ -338,18 +340,18 @@ def _late(planning: PlanContext, slots: Sequence[PlannedSlot], config: UpdateCon
     if planning.now_s < due_s:
         planning.wake_at(due_s)
         return ""
-    return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_obstacle(planning, (first, *waiting))}"
+    return f"{rollback.NO_PROGRESS}{go_duration(deadline_ns)}{_describe_stuck_task(planning, (first, *waiting))}"
 
 
-def _obstacle(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
+def _describe_stuck_task(planning: PlanContext, waiting: Iterable[PlannedSlot]) -> str:
     """Returns ``; TASK: REASON`` for the first task that the update waits for, or an empty string if there is
     none.
     """
     for slot in waiting:
         for task in _made_and_wanted(planning, slot):
             status, held = task.status, held_for(task)
-            said = status.err or task.waiting_for or (held and f"held for {held}") or status.message
-            return f"; {task.name}: {said or status.state.value}"
+            cause = status.err or task.waiting_for or (held and f"held for {held}") or status.message
+            return f"; {task.name}: {cause or status.state.value}"
     return ""
 
 
@@ -371,5 +373,7 @@ def _made_by_update(planning: PlanContext, task: Task) -> bool:
     if task.desired_state is TaskState.REMOVE:
         return False
     return (
-        task.reason not in _MORE and task.spec_version == planning.service.spec_version and planning.is_clean(task)
+        task.reason not in _NOT_AN_UPDATE
+        and task.spec_version == planning.service.spec_version
+        and planning.is_clean(task)
     )

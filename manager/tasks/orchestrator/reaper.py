@@ -8,7 +8,7 @@ from pyswarm.manager.consensus.state import MAX_CHANGES, Event, Store, StoreLoop
 from pyswarm.manager.consensus.state.tables import SlotKey
 from pyswarm.manager.tasks.orchestrator.actions import Step
 from pyswarm.manager.tasks.orchestrator.commit import commit_steps, tasks_of
-from pyswarm.manager.tasks.orchestrator.plan_reaper import lost_at_s, plan_reap
+from pyswarm.manager.tasks.orchestrator.plan_reaper import orphaned_at_s, plan_reap
 
 
 class TaskReaper(StoreLoop):
@@ -35,7 +35,11 @@ class TaskReaper(StoreLoop):
     def handle(self, event: Event) -> None:
         obj, old, new = event.obj, event.old, event.new
         if isinstance(obj, Task):
-            if not isinstance(old, Task) or not isinstance(new, Task) or _ending(old) != _ending(new):
+            if (
+                not isinstance(old, Task)
+                or not isinstance(new, Task)
+                or _reaping_fields(old) != _reaping_fields(new)
+            ):
                 self._mark([obj])
         elif isinstance(obj, Service) and new is None:
             self._mark(self.store.view.tasks.by_service(obj.id))
@@ -48,8 +52,8 @@ class TaskReaper(StoreLoop):
 
     def _note_down(self, old: Node | None, new: Node | None) -> None:
         """Schedules the orphaning of a node's tasks, if the node has gone down."""
-        at_s = lost_at_s(new) if new is not None else None
-        if new is not None and at_s is not None and (old is None or lost_at_s(old) != at_s):
+        at_s = orphaned_at_s(new) if new is not None else None
+        if new is not None and at_s is not None and (old is None or orphaned_at_s(old) != at_s):
             heapq.heappush(self._due, (at_s, new.id))
 
     async def tick(self) -> None:
@@ -101,7 +105,7 @@ def _tasks_in(view: View, key: SlotKey) -> list[Task]:
     return [task] if task is not None else []
 
 
-def _ending(task: Task) -> tuple[object, ...]:
+def _reaping_fields(task: Task) -> tuple[object, ...]:
     """Returns the fields of a task whose change makes the reaper check its slot again."""
     return (task.desired_state, task.status.state.ended, task.node_id)
 

@@ -34,7 +34,7 @@ def roll_back(tx: Transaction, service: Service, action: RollBack) -> Service:
     if spec is None:
         return replace(service, update_status=cannot_roll_back(service, "there is no previous spec"))
     spec = replace(spec, labels=spec.labels | kept_by_rollback(service.spec, spec))
-    gone = _gone(tx.view, spec)
+    gone = _first_missing(tx.view, spec)
     if gone:
         return replace(service, update_status=cannot_roll_back(service, f"{gone} is gone"))
     why = _reason(tx.view, service, action.message)
@@ -72,7 +72,7 @@ def _reason(view: View, service: Service, message: str) -> str:
     )
 
 
-def _gone(view: View, spec: ServiceSpec) -> str:
+def _first_missing(view: View, spec: ServiceSpec) -> str:
     """Names the first secret, config or network of a spec that no longer exists; returns an empty string if all
     exist.
     """

@@ -42,7 +42,7 @@ class PlanTimers:
                 self._count += 1
                 heapq.heappush(self._heap, (at_s, number, service_id, slot))
         if len(self._heap) > 2 * self._count + _SPARE:
-            self._heap = [entry for entry in self._heap if self._counts(entry)]
+            self._heap = [entry for entry in self._heap if self._is_valid(entry)]
             heapq.heapify(self._heap)
 
     def take(self, now_s: float) -> Iterator[tuple[str, Slot]]:
@@ -54,11 +54,11 @@ class PlanTimers:
 
     def next_s(self) -> float | None:
         """Returns the time of the earliest timer, or None if no timer is set."""
-        while self._heap and not self._counts(self._heap[0]):
+        while self._heap and not self._is_valid(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
-    def _counts(self, entry: tuple[float, int, str, Slot]) -> bool:
+    def _is_valid(self, entry: tuple[float, int, str, Slot]) -> bool:
         """Returns whether a heap entry is still valid, and was not replaced or cancelled."""
         _, number, service_id, slot = entry
         return self._valid.get(service_id, {}).get(slot) == number

@@ -63,7 +63,7 @@ def dependency_gone_back(view: View, service: Service, now: datetime) -> str:
     Returns an empty string if there is none, or if the service's update to that version is over and no longer
     watched.
     """
-    name = next((one.dependency.spec.name for one in _shared(view, service) if _went_back(view, one)), "")
+    name = next((shared.dependency.spec.name for shared in _shared(view, service) if _went_back(view, shared)), "")
     if not name or not tries_versions(service):
         return ""
     is_updating = service.update_status is not None and service.update_status.state == UPDATING

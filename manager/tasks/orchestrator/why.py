@@ -34,19 +34,19 @@ def why_slot(
     is_delayed = newest.desired_state is TaskState.READY and newest.reason == act.RESTART and due > now
     if status.state.ended:
         # A task that ends while it is held, for example because its image is missing, is replaced after its delay.
-        return _ended(newest, tasks, due if is_delayed else EPOCH)
+        return _diagnose_ended(newest, tasks, due if is_delayed else EPOCH)
     if newest.is_wanted and status.is_paused:
         text = f"it gets no new connections until {quoted_command('docker unpause', newest.container_name)}"
-        return _about(newest, text, what=f"paused{_on(node)}", since=status.timestamp)
+        return _diagnosis(newest, text, what=f"paused{_on(node)}", since=status.timestamp)
     if not newest.is_wanted or status.state is TaskState.RUNNING:
         return None
-    before = _attempts(tasks[:-1])
+    before = _describe_failures(tasks[:-1])
     if is_delayed:
-        return _about(newest, before or "held for its restart delay", due=due)
+        return _diagnosis(newest, before or "held for its restart delay", due=due)
     if newest.desired_state is TaskState.READY:
-        return _about(newest, held_for(newest) or status.message, what="held", since=status.timestamp)
-    text = "; before it: ".join(said for said in (status.err or status.message, before) if said)
-    return _about(newest, text, what=f"{status.state.value}{_on(node)}", since=status.timestamp)
+        return _diagnosis(newest, held_for(newest) or status.message, what="held", since=status.timestamp)
+    text = "; before it: ".join(part for part in (status.err or status.message, before) if part)
+    return _diagnosis(newest, text, what=f"{status.state.value}{_on(node)}", since=status.timestamp)
 
 
 def _on(node: Node | None) -> str:
@@ -58,22 +58,22 @@ def last_failures(tasks: Sequence[Task]) -> str:
 
     Returns an empty string if the task before the newest did not end by itself.
     """
-    return _attempts(tasks[:-1])
+    return _describe_failures(tasks[:-1])
 
 
 def why_service(service: Service, nodes: Iterable[Node]) -> str:
     """Returns why the service as a whole makes no progress, or an empty string if nothing is wrong."""
     if service.stopped is not None:
         return "it is stopped: 'pyswarm compose start' or any update starts it"
-    said = []
+    causes = []
     update = service.update_status
     if update is not None and update.state in _HALTED:
-        said.append(f"{_HALTED[update.state]}: {update.message}")
+        causes.append(f"{_HALTED[update.state]}: {update.message}")
     elif waiting := waited_for(service):
-        said.append(f"its update is {waiting}")
+        causes.append(f"its update is {waiting}")
     if service.spec.mode.is_global and (closed := why_no_node(service, list(nodes))):
-        said.append(closed)
-    return "; ".join(said)
+        causes.append(closed)
+    return "; ".join(causes)
 
 
 def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
@@ -96,20 +96,20 @@ def why_no_node(service: Service, nodes: Sequence[Node]) -> str:
     return f"no node takes a task of it: of {len(nodes)}, {causes}"
 
 
-def _ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis | None:
+def _diagnose_ended(newest: Task, tasks: Sequence[Task], due: datetime) -> TaskDiagnosis | None:
     """Returns the diagnosis of a slot whose newest task has ended, or None if that task was stopped on purpose."""
     gave_up = newest.stop_reason.startswith(act.NOT_RESTARTED)
     if newest.desired_state is TaskState.REMOVE or not (newest.is_wanted or gave_up):
         return None
-    text = _attempts(tasks) or newest.status.state.value
+    text = _describe_failures(tasks) or newest.status.state.value
     if gave_up:
         text = f"{text}; {newest.stop_reason}"
         if any(task.is_wanted and task.status.state is TaskState.RUNNING for task in tasks):
             text += "; the previous task keeps running"
-    return _about(newest, text, due=due)
+    return _diagnosis(newest, text, due=due)
 
 
-def _attempts(tasks: Sequence[Task]) -> str:
+def _describe_failures(tasks: Sequence[Task]) -> str:
     """Describes the last tasks that ended by themselves in the same state, as in ``rejected 3 times: REASON``.
 
     Returns an empty string if the last task did not end by itself.
@@ -134,7 +134,7 @@ def _why_ended(task: Task) -> str:
     return text.removeprefix("task: ").partition("\n")[0]
 
 
-def _about(
+def _diagnosis(
     task: Task, text: str, *, what: str = "", since: datetime = EPOCH, due: datetime = EPOCH
 ) -> TaskDiagnosis:
     return TaskDiagnosis(task_id=task.id, name=task.name, since=since, text=text, what=what, due=due)

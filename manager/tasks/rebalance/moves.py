@@ -77,7 +77,9 @@ def _require_upgraded(view: View) -> None:
 def _partners(view: View) -> dict[str, str]:
     """Maps the name of each service that a proxy or a sidecar ties to its node to the words for that reason."""
     services = list(view.services.values())
-    proxied = {view.services.find(each).spec.name: "to stay with its proxy" for each in proxy_links(services)}
+    proxied = {
+        view.services.find(service_id).spec.name: "to stay with its proxy" for service_id in proxy_links(services)
+    }
     return proxied | {service.spec.task_template.pyswarm.network_service: "a sidecar" for service in services}
 
 

@@ -70,9 +70,9 @@ class IndexChooser(Chooser):
         self._order = self._shared if self._shared is not None else index.order(requirements)
 
     def take(self) -> NodeLoad | None:
-        return self._without_own() or self._best() or self._avoided()
+        return self._best_without_own_tasks() or self._best() or self._avoided()
 
-    def _without_own(self) -> NodeLoad | None:
+    def _best_without_own_tasks(self) -> NodeLoad | None:
         """Returns the best node of the shared ranking that has no task of the service and is not avoided, or
         None.
         """
@@ -91,9 +91,9 @@ class IndexChooser(Chooser):
         """Returns the suitable node with the fewest failures among the avoided nodes, or None."""
         loads = (self.cluster.loads[node_id] for node_id in self.avoided if node_id in self.cluster.loads)
         fit = [load for load in loads if self._order.filters.failed(load) is None]
-        return min(fit, key=self._bad_rank, default=None)
+        return min(fit, key=self._rank_by_failures, default=None)
 
-    def _bad_rank(self, load: NodeLoad) -> SpreadRank:
+    def _rank_by_failures(self, load: NodeLoad) -> SpreadRank:
         return self.avoided[load.id], load.rank(self.requirements.service_id)
 
     @property

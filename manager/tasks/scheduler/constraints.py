@@ -129,20 +129,20 @@ def _parse(text: str) -> Constraint:
                 f'invalid constraint "{excerpt(text)}": constraint expected one operator from ==, !=, in'
             )
         key, negated = listed["key"], False
-        values = _listed(listed["values"].strip(), text)
+        values = _parse_list(listed["values"].strip(), text)
     if not _KEY.match(key):
         raise InvalidArgument(f"invalid constraint \"{excerpt(text)}\": key '{excerpt(key)}' is invalid")
     for value in values:
         if not _VALUE.match(value):
             raise InvalidArgument(f"invalid constraint \"{excerpt(text)}\": value '{excerpt(value)}' is invalid")
-    key = _known(key, text)
+    key = _normalized_key(key, text)
     networks = _networks(values, text) if key == "node.ip" else ()
     if key == "node.platform.arch":
         values = tuple(architecture(value) for value in values)
     return Constraint(text, key, frozenset(value.lower() for value in values), negated, networks)
 
 
-def _listed(inner: str, text: str) -> tuple[str, ...]:
+def _parse_list(inner: str, text: str) -> tuple[str, ...]:
     """Returns the values in the list of an ``in`` constraint, whose parentheses are optional.
 
     ``text`` is the whole constraint, for the InvalidArgument that unbalanced parentheses raise.
@@ -157,7 +157,7 @@ def _listed(inner: str, text: str) -> tuple[str, ...]:
     return values
 
 
-def _known(key: str, text: str) -> str:
+def _normalized_key(key: str, text: str) -> str:
     """Returns a constraint's key in lower case, except for a label's name, which is case-sensitive.
 
     Raises InvalidArgument for an unknown key. ``text`` is the whole constraint, for that message.

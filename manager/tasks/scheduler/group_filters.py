@@ -42,8 +42,8 @@ class GroupFilters:
             )
             own = replace(own, nano_cpus=0, memory_bytes=0, generic=(), new_volumes=())
             self._owners |= dict.fromkeys(NodeFilters(own, policy).in_order, service)
-        jobs = [each for task, each in wanted if _runs_first(group.services[task.service_id])]
-        lasting = [each for task, each in wanted if not _runs_first(group.services[task.service_id])]
+        jobs = [needs for task, needs in wanted if _runs_first(group.services[task.service_id])]
+        lasting = [needs for task, needs in wanted if not _runs_first(group.services[task.service_id])]
         self.in_order = (*self._owners, *NodeFilters(_total(lasting, jobs), policy).in_order)
 
     def failed(self, load: NodeLoad) -> Filter | None:
@@ -91,13 +91,13 @@ def _total(lasting: list[TaskRequirements], jobs: list[TaskRequirements]) -> Tas
     def most(amount: Callable[[TaskRequirements], int]) -> int:
         return max([sum(map(amount, lasting)), *map(amount, jobs)])
 
-    generic = sum((Counter(dict(each.generic)) for each in lasting), Counter[str]())
-    for each in jobs:
-        generic |= Counter(dict(each.generic))
-    volumes = {volume.name: volume for each in (*lasting, *jobs) for volume in each.new_volumes}
+    generic = sum((Counter(dict(needs.generic)) for needs in lasting), Counter[str]())
+    for needs in jobs:
+        generic |= Counter(dict(needs.generic))
+    volumes = {volume.name: volume for needs in (*lasting, *jobs) for volume in needs.new_volumes}
     return TaskRequirements(
-        nano_cpus=most(lambda each: each.nano_cpus),
-        memory_bytes=most(lambda each: each.memory_bytes),
+        nano_cpus=most(lambda needs: needs.nano_cpus),
+        memory_bytes=most(lambda needs: needs.memory_bytes),
         generic=tuple(sorted(generic.items())),
         new_volumes=tuple(volumes.values()),
     )

@@ -44,7 +44,7 @@ class GroupNodes:
         if not (shares_volumes or self._groups.shares_network(task.service_id) or self._has_proxies(task)):
             return None
         group = self._groups.of_slot(Slot(task.service_id, task.slot))
-        return group if len(group.slots) > 1 or _awaited(group) else None
+        return group if len(group.slots) > 1 or _undeployed_names(group) else None
 
     def _has_proxies(self, task: Task) -> bool:
         return PROJECT_LABEL in task.service_labels and task.service_id in self._groups.proxied
@@ -66,18 +66,18 @@ class GroupNodes:
             return frozenset([port_host.id])
         if (group := self.group_of(task)) is None:
             return None
-        if nodes := frozenset(volume.node_id for volume in self._needed(Slot(task.service_id, task.slot))):
+        if nodes := frozenset(volume.node_id for volume in self._needed_volumes(Slot(task.service_id, task.slot))):
             return nodes if len(nodes) == 1 else frozenset()
-        home = self._home(group)
+        home = self._home_node_id(group)
         return frozenset([home]) if home else None
 
-    def _needed(self, slot: Slot) -> tuple[Volume, ...]:
+    def _needed_volumes(self, slot: Slot) -> tuple[Volume, ...]:
         """Returns the volumes without which a slot cannot run, leaving out those that only share a proxy with the
         slot.
         """
         return self._groups.without_proxies.of_slot(slot).volumes
 
-    def _home(self, group: Group) -> str:
+    def _home_node_id(self, group: Group) -> str:
         """Returns the ID of the node on which a group belongs, or an empty string if it has no node yet.
 
         That is the node with most of the group's volumes, or else its port host, or else the node chosen in this
@@ -85,7 +85,7 @@ class GroupNodes:
         these count.
         """
         proxies = (slot for slot in group.slots if is_proxy(group.services[slot.service_id]))
-        volumes = [volume for slot in proxies for volume in self._needed(slot)] or group.volumes
+        volumes = [volume for slot in proxies for volume in self._needed_volumes(slot)] or group.volumes
         counts = Counter(volume.node_id for volume in volumes)
         if counts:
             return max(sorted(counts), key=counts.__getitem__)
@@ -110,14 +110,15 @@ class GroupNodes:
         """
         group = self.group_of(task)
         linked = group.services.keys() & self._groups.proxied.keys() if group is not None else set()
-        if group is None or not linked or self._home(group) != node_id:
+        if group is None or not linked or self._home_node_id(group) != node_id:
             return
-        for other_id in sorted({node for each in linked for node in cluster.of_service(each)} - {node_id}):
+        member_nodes = {node for service_id in linked for node in cluster.of_service(service_id)}
+        for other_id in sorted(member_nodes - {node_id}):
             for other in cluster.tasks_on(other_id):
                 slot = Slot(other.service_id, other.slot)
                 is_live = other.is_wanted and not other.status.state.ended
                 is_member = other.service_id in linked and slot != (task.service_id, task.slot)
-                if is_member and is_live and not self._needed(slot):
+                if is_member and is_live and not self._needed_volumes(slot):
                     yield other
 
     def choose(
@@ -163,14 +164,14 @@ class GroupNodes:
             if state := why_closed(node):
                 place += f", which is {state}"
             places.append(place)
-        return f"{_sharing(task, group)}, and volume {' while '.join(places)}"
+        return f"{_describe_sharing(task, group)}, and volume {' while '.join(places)}"
 
 
 def why_incomplete(group: Group) -> str:
     """Returns a text that names the group's services which are not deployed yet, or an empty string if all
     exist.
     """
-    if not (awaited := _awaited(group)):
+    if not (awaited := _undeployed_names(group)):
         return ""
     return f"it shares a volume with {abridged(awaited)}, which 'pyswarm compose up' has yet to deploy"
 
@@ -181,7 +182,7 @@ def why_no_node(task: Task, group: Group, filters: GroupFilters, ruled_out: dict
     """
     causes = sorted((f for f, nodes in ruled_out.items() if nodes), key=lambda f: -ruled_out[f])
     texts = (_explained(task, filters, condition, ruled_out[condition]) for condition in causes)
-    return f"no suitable node ({'; '.join([_sharing(task, group), *texts])})"
+    return f"no suitable node ({'; '.join([_describe_sharing(task, group), *texts])})"
 
 
 def _explained(task: Task, filters: GroupFilters, condition: Filter, nodes: int) -> str:
@@ -190,13 +191,13 @@ def _explained(task: Task, filters: GroupFilters, condition: Filter, nodes: int)
     return condition.explain(nodes) + (f" for {name_for(task, owner)}" if owner is not None else "")
 
 
-def _awaited(group: Group) -> list[str]:
+def _undeployed_names(group: Group) -> list[str]:
     """Returns the names of the services that are declared to be in the group, but are not in it yet."""
     specs = [service.spec for service in group.services.values()]
     return sorted({name for spec in specs for name in spec.pyswarm.placed_with} - {spec.name for spec in specs})
 
 
-def _sharing(task: Task, group: Group) -> str:
+def _describe_sharing(task: Task, group: Group) -> str:
     """Returns the sentence that says which services must be on one node, and what they share."""
     names = sorted({name_for(task, service) for service in group.services.values()})
     if any(map(is_proxy, group.services.values())):

@@ -31,9 +31,9 @@ class NodeOrder:
         self.filters = filters
         self._requirements = requirements
         self._cluster = cluster
-        #: An entry is valid only while ``_filed`` has the same height for its node.
+        #: An entry is valid only while ``_heights`` has the same height for its node.
         self._ladder = Ladder()
-        self._filed: dict[str, Height] = {}
+        self._heights: dict[str, Height] = {}
         self._caught_up_to = 0
         self._ruled_out: dict[str, Filter] = {}
         self._counts: dict[Filter, int] = {}
@@ -42,7 +42,7 @@ class NodeOrder:
     @property
     def fit(self) -> int:
         """The number of nodes that passed the filters when they were last checked."""
-        return len(self._filed)
+        return len(self._heights)
 
     @property
     def ruled_out(self) -> Mapping[Filter, int]:
@@ -55,7 +55,7 @@ class NodeOrder:
         The caller must count the task on that node before the next call.
         """
         self._catch_up()
-        ladder, filed = self._ladder, self._filed
+        ladder, filed = self._ladder, self._heights
         aside: list[tuple[Height, str]] = []
         found: NodeLoad | None = None
         while (entry := ladder.first()) is not None:
@@ -67,7 +67,7 @@ class NodeOrder:
             present = self._height(load)
             if present != height:
                 ladder.remove_first()
-                self._file(node_id, present)
+                self._enter(node_id, present)
                 continue
             failed = self.filters.overloaded(load)
             if failed is not None:
@@ -86,9 +86,9 @@ class NodeOrder:
     def _height(self, load: NodeLoad) -> Height:
         return load.rank(self._requirements.service_id)[:-1]
 
-    def _file(self, node_id: str, height: Height) -> None:
+    def _enter(self, node_id: str, height: Height) -> None:
         """Enters the node into the ranking at this height, which invalidates its earlier entries."""
-        self._filed[node_id] = height
+        self._heights[node_id] = height
         self._ladder.add(height, node_id)
 
     def _catch_up(self) -> None:
@@ -106,7 +106,7 @@ class NodeOrder:
 
     def _rebuild(self) -> None:
         self._caught_up_to = self._cluster.touched.end
-        self._ladder, self._filed, self._ruled_out = Ladder(), {}, {}
+        self._ladder, self._heights, self._ruled_out = Ladder(), {}, {}
         self._counts = dict.fromkeys(self.filters.in_order, 0)
         # Sorted by id, each node is only appended to its step.
         for node_id in sorted(self._cluster.loads):
@@ -116,10 +116,10 @@ class NodeOrder:
                 self._ruled_out[node_id] = failed
                 self._counts[failed] += 1
                 continue
-            self._file(node_id, self._height(load))
+            self._enter(node_id, self._height(load))
 
     def _evaluate(self, node_id: str) -> None:
-        self._filed.pop(node_id, None)
+        self._heights.pop(node_id, None)
         before = self._ruled_out.pop(node_id, None)
         if before is not None:
             self._counts[before] -= 1
@@ -130,10 +130,10 @@ class NodeOrder:
         if failed is not None:
             self._rule_out(node_id, failed)
             return
-        self._file(node_id, self._height(load))
+        self._enter(node_id, self._height(load))
 
     def _rule_out(self, node_id: str, failed: Filter) -> None:
-        self._filed.pop(node_id, None)
+        self._heights.pop(node_id, None)
         self._ruled_out[node_id] = failed
         self._counts[failed] += 1
 

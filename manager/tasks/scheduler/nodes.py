@@ -95,8 +95,8 @@ class NodeLoad:
 
     def still_has(self, claimed: Iterable[GenericResource]) -> bool:
         """Returns whether the node still offers all the named generic resources that a task was given."""
-        there = {r.named_resource_spec for r in self.node.description.resources.generic_resources}
-        return all(r.named_resource_spec is None or r.named_resource_spec in there for r in claimed)
+        offered = {r.named_resource_spec for r in self.node.description.resources.generic_resources}
+        return all(r.named_resource_spec is None or r.named_resource_spec in offered for r in claimed)
 
     def add(self, task: Task, sign: int = 1) -> None:
         """Adds a task's reservations to the node's load, or with ``sign=-1`` subtracts them. An ended task is

@@ -202,11 +202,11 @@ def plan_placements(
             alike.append(task)
         yield None
     batches = itertools.chain.from_iterable(kinds.values())
-    for tasks in sorted(batches, key=lambda tasks: _turn(tasks[0], snapshot)):
+    for tasks in sorted(batches, key=lambda tasks: _batch_order(tasks[0], snapshot)):
         yield from _place_alike(tasks, snapshot, now_s)
 
 
-def _turn(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
+def _batch_order(task: Task, snapshot: SchedulerSnapshot) -> tuple[bool, bool, tuple[Slot, ...], bool]:
     """Returns the sort key that decides in which order batches of tasks are placed.
 
     Groups go first, each in one piece, so that no other task takes the room that was counted for them. Among
@@ -235,8 +235,10 @@ def _confirm(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     failed = filters.failed(load) if load is not None else None
     if load is not None and failed is None:
         why = "it has fewer tasks" if task.slot else "a task of this service runs on each node that is fit"
-        return _placed(task, load, snapshot, requirements, why)
-    return _in_place(task, snapshot) or _held(task, explain({failed: 1} if failed is not None else {}))
+        return _assign(task, load, snapshot, requirements, why)
+    return _place_on_predecessor(task, snapshot) or _with_error(
+        task, explain({failed: 1} if failed is not None else {})
+    )
 
 
 def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -> Iterator[TaskPlacement | None]:
@@ -256,34 +258,36 @@ def _place_alike(tasks: list[Task], snapshot: SchedulerSnapshot, now_s: float) -
             yield _follow_data(task, snapshot.requirements_of(task, nodes), snapshot, why)
             continue
         if (group := snapshot.groups.group_of(task)) is not None:
-            yield _lead_group(task, group, snapshot, now_s)
+            yield _place_first_of_group(task, group, snapshot, now_s)
             continue
         # A plugin may attach a volume to one node at a time, and engines mount it when they create a container.
-        if requirements.volume_drivers and (placement := _in_place(task, snapshot)):
+        if requirements.volume_drivers and (placement := _place_on_predecessor(task, snapshot)):
             yield placement
             continue
         if err:
-            yield _in_place(task, snapshot) or _held(task, err)
+            yield _place_on_predecessor(task, snapshot) or _with_error(task, err)
             continue
         kept = snapshot.volumes.preferred(task)
         if kept and not kept <= unfit:
             load = _best_of(kept, task, requirements, snapshot)
             if load is not None:
                 why = "a volume of that name which nobody claims is on this node"
-                yield _placed(task, load, snapshot, requirements, why)
+                yield _assign(task, load, snapshot, requirements, why)
                 continue
             unfit |= kept
         if chooser is None:
             chooser = _chooser(tasks, requirements, snapshot, now_s)
         load = chooser.take()
         if load is not None:
-            yield _placed(task, load, snapshot, requirements, _fit_words(chooser))
+            yield _assign(task, load, snapshot, requirements, _describe_fit(chooser))
             continue
         err = chooser.explain()
-        yield _in_place(task, snapshot) or _held(task, err)
+        yield _place_on_predecessor(task, snapshot) or _with_error(task, err)
 
 
-def _lead_group(task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float) -> TaskPlacement | None:
+def _place_first_of_group(
+    task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: float
+) -> TaskPlacement | None:
     """Chooses a node that can run the task's whole group, and places the task there as the group's first.
 
     If there is no such node, returns the error for the task, or None if the task has that error already.
@@ -297,7 +301,7 @@ def _lead_group(task: Task, group: Group, snapshot: SchedulerSnapshot, now_s: fl
         )
 
     if err := snapshot.groups.choose(task, group, lambda: snapshot.filters_for(group), best_first()):
-        return _held(task, err)
+        return _with_error(task, err)
     requirements = snapshot.requirements_of(task, snapshot.nodes_for(task))
     return _follow_data(task, requirements, snapshot, "this node can run all tasks of its group")
 
@@ -310,19 +314,19 @@ def _join_owner(task: Task, owner: Task | str, snapshot: SchedulerSnapshot) -> T
     to be stored.
     """
     if isinstance(owner, str):
-        return _held(task, owner) if owner else None
+        return _with_error(task, owner) if owner else None
     if (load := snapshot.cluster.loads.get(owner.node_id)) is None:
         return None
     requirements = snapshot.requirements_of(task, snapshot.volumes.nodes_for(task))
     filters, predecessor = NodeFilters(requirements, snapshot.policy), snapshot.cluster.predecessor_of(task)
     with snapshot.cluster.without(predecessor) if predecessor is not None else nullcontext():
         if (failed := filters.failed(load)) is None:
-            placement = _placed(task, load, snapshot, requirements, f"it uses the network of task {owner.id}")
+            placement = _assign(task, load, snapshot, requirements, f"it uses the network of task {owner.id}")
             return msgspec.structs.replace(placement, owner=owner)
     if not isinstance(failed, ReadyFilter) and _fits_only_elsewhere(task, load, snapshot):
         return TaskPlacement(task, owner=owner)
     causes = [f"it needs the node of task {owner.name}", snapshot.data_reason(task), failed.explain(1)]
-    return _held(task, f"no suitable node ({'; '.join(filter(None, causes))})")
+    return _with_error(task, f"no suitable node ({'; '.join(filter(None, causes))})")
 
 
 def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot) -> bool:
@@ -338,11 +342,13 @@ def _fits_only_elsewhere(task: Task, load: NodeLoad, snapshot: SchedulerSnapshot
     if len(homes) > 1:
         return False
     filters = snapshot.filters_for(group)
-    fitting = {each for each in homes or loads if each in loads and filters.failed(loads[each]) is None}
+    fitting = {
+        node_id for node_id in homes or loads if node_id in loads and filters.failed(loads[node_id]) is None
+    }
     return bool(fitting) and load.id not in fitting
 
 
-def _in_place(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
+def _place_on_predecessor(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     """Places a task on the node of the running task that it replaces, if it fits there once that task has ended.
 
     Returns None if the task replaces no running task, or does not fit.
@@ -355,10 +361,10 @@ def _in_place(task: Task, snapshot: SchedulerSnapshot) -> TaskPlacement | None:
     with snapshot.cluster.without(predecessor):
         if NodeFilters(requirements, snapshot.policy).failed(load) is not None:
             return None
-        return _placed(task, load, snapshot, requirements, TAKES_ROOM + predecessor.id)
+        return _assign(task, load, snapshot, requirements, TAKES_ROOM + predecessor.id)
 
 
-def _held(task: Task, err: str) -> TaskPlacement | None:
+def _with_error(task: Task, err: str) -> TaskPlacement | None:
     """Returns a placement that stores the error of a task without a node, or None if the task has that error
     already.
     """
@@ -389,8 +395,8 @@ def _follow_data(
     """
     load = _best_of(requirements.data_nodes or (), task, requirements, snapshot)
     if load is not None:
-        return _placed(task, load, snapshot, requirements, why)
-    return _in_place(task, snapshot) or _held(task, _data_reason(task, requirements, snapshot))
+        return _assign(task, load, snapshot, requirements, why)
+    return _place_on_predecessor(task, snapshot) or _with_error(task, _data_reason(task, requirements, snapshot))
 
 
 def _best_of(
@@ -419,7 +425,7 @@ def _data_reason(task: Task, requirements: TaskRequirements, snapshot: Scheduler
     return f"no suitable node ({'; '.join([reason, *others])})"
 
 
-def _placed(
+def _assign(
     task: Task, load: NodeLoad, snapshot: SchedulerSnapshot, requirements: TaskRequirements, why: str
 ) -> TaskPlacement:
     """Counts the task on the node in the snapshot, and returns the placement to store."""
@@ -436,7 +442,7 @@ def _placed(
     return TaskPlacement(task, load.id, "", why, detail, claimed, load.node, followers=followers)
 
 
-def _fit_words(chooser: Chooser) -> str:
+def _describe_fit(chooser: Chooser) -> str:
     """Returns the text for a task's history that says how many nodes fit, and why the others did not."""
     nodes = len(chooser.cluster.loads)
     if chooser.fit >= nodes:

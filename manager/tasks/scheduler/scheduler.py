@@ -112,7 +112,7 @@ class Scheduler(StoreLoop):
         elif isinstance(new, Cluster):
             if self._snapshot.use_policy(policy_of(new)):
                 self._plan_soon()
-            if isinstance(old, Cluster) and _removed(old) != _removed(new):
+            if isinstance(old, Cluster) and _removed_copies(old) != _removed_copies(new):
                 self._plan_waiting()
 
     def _observe_task(self, old: Task | None, new: Task | None) -> None:
@@ -167,7 +167,7 @@ class Scheduler(StoreLoop):
         self._snapshot.groups = _groups_in(self.store.view)
         self._snapshot.outdated = outdated_paths(self.store.view)
         self._snapshot.owners = Owners(self.store.view.services, self.store.view.tasks)
-        waiting, batch = self._unheld()
+        waiting, batch = self._split_blocked()
         self._awaited_owners = {task.spec.pyswarm.network_service for task in waiting} - {""}
         for placement in plan_placements(waiting, self._snapshot, self.clock.now()):
             if placement is not None:
@@ -179,7 +179,7 @@ class Scheduler(StoreLoop):
             await self.slices.pause()
         await self._commit(batch)
 
-    def _unheld(self) -> tuple[list[Task], list[TaskPlacement]]:
+    def _split_blocked(self) -> tuple[list[Task], list[TaskPlacement]]:
         """Returns the waiting tasks that may be placed now, and the new errors to store for the tasks that may
         not.
 
@@ -201,14 +201,16 @@ class Scheduler(StoreLoop):
 
         If some were outdated, they are taken back in the snapshot, and another round of planning is requested.
         """
-        unstored = await self.store.update_each(batch, _carry_out, reason="scheduler", instead=self._refused)
+        unstored = await self.store.update_each(
+            batch, _carry_out, reason="scheduler", instead=self._replace_too_large
+        )
         void = [p for p in unstored if p.node_id]
         for placement in void:
             self._snapshot.unplace(placement.task, placement.node_id)
             self._plan_soon()
         return not void
 
-    def _refused(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
+    def _replace_too_large(self, placement: TaskPlacement) -> Sequence[TaskPlacement]:
         """Takes back a placement that is too large to store, and returns the error to store for its task instead.
 
         Returns nothing if the task has that error already, or if the placement assigned no node.
@@ -242,7 +244,7 @@ async def take_snapshot(view: View, visible: View, slices: Slices) -> SchedulerS
     return snapshot
 
 
-def _removed(cluster: Cluster) -> tuple[object, ...]:
+def _removed_copies(cluster: Cluster) -> tuple[object, ...]:
     """Returns the cluster's records of removed volumes and standbys, whose leftover copies may block tasks."""
     return cluster.removed_volumes, cluster.removed_standbys
 

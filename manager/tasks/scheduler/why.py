@@ -60,11 +60,11 @@ def waits(task: Task) -> bool:
 def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     """Returns a diagnosis of why a task waits: what it is held for, what it lacks, or why nodes were ruled out."""
     if task.waiting_for:
-        return _simply(task, task.waiting_for)
+        return _diagnosis(task, task.waiting_for)
     if task.status.state is TaskState.NEW or not is_waiting(task) or task.status.err.startswith(HELD):
-        return _simply(task, task.status.err or "it has no addresses on its networks yet")
+        return _diagnosis(task, task.status.err or "it has no addresses on its networks yet")
     if task.spec.pyswarm.network_service:
-        return _simply(task, task.status.err or _SOON)
+        return _diagnosis(task, task.status.err or _SOON)
     nodes = snapshot.nodes_for(task)
     if nodes is None and (group := snapshot.groups.group_of(task)) is not None:
         return _why_group(task, group, snapshot)
@@ -75,8 +75,9 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
         loads = [load for load in loads if load.node.id == port_host.id]
     found = _ruled_out(NodeFilters(snapshot.requirements_of(task, nodes), snapshot.policy), loads)
     if found is None:
-        return _simply(task, _SOON)
-    text = snapshot.data_reason(task) or explain({condition: len(each) for condition, each in found.items()})
+        return _diagnosis(task, _SOON)
+    counts = {condition: len(rejected) for condition, rejected in found.items()}
+    text = snapshot.data_reason(task) or explain(counts)
     advice = snapshot.volumes.advice(task, snapshot.cluster.find)
     rejections = []
     for condition, rejected in found.items():
@@ -84,17 +85,17 @@ def why_task(task: Task, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
         if rejection.filter == VolumesFilter.name:
             rejection = replace(rejection, hint=rejection.hint + advice)
         rejections.append(rejection)
-    return replace(_simply(task, text), rejections=tuple(rejections))
+    return replace(_diagnosis(task, text), rejections=tuple(rejections))
 
 
 def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDiagnosis:
     """Returns a diagnosis of why no node can take the task's group, whose volumes do not exist yet."""
     if text := why_incomplete(group):
-        return _simply(task, text)
+        return _diagnosis(task, text)
     filters = snapshot.filters_for(group)
     if (found := _ruled_out(filters, snapshot.cluster.loads.values())) is None:
-        return _simply(task, _SOON)
-    text = why_no_node(task, group, filters, {condition: len(each) for condition, each in found.items()})
+        return _diagnosis(task, _SOON)
+    text = why_no_node(task, group, filters, {condition: len(ruled_out) for condition, ruled_out in found.items()})
     rejections = []
     for condition, loads in found.items():
         rejection = _rejection(condition, loads, snapshot)
@@ -103,7 +104,7 @@ def _why_group(task: Task, group: Group, snapshot: SchedulerSnapshot) -> TaskDia
         elif (owner := filters.owner(condition)) is not None:
             rejection = replace(rejection, hint=f"for {name_for(task, owner)}: {rejection.hint}")
         rejections.append(rejection)
-    return replace(_simply(task, text), rejections=tuple(rejections))
+    return replace(_diagnosis(task, text), rejections=tuple(rejections))
 
 
 def _reserved(condition: ResourceFilter) -> str:
@@ -127,7 +128,7 @@ def _ruled_out(
     return dict(sorted((entry for entry in found.items() if entry[1]), key=lambda entry: -len(entry[1])))
 
 
-def _simply(task: Task, text: str) -> TaskDiagnosis:
+def _diagnosis(task: Task, text: str) -> TaskDiagnosis:
     return TaskDiagnosis(task_id=task.id, name=task.name, since=task.created_at, text=text)
 
 
@@ -136,7 +137,7 @@ def _rejection(condition: Filter, nodes: Sequence[NodeLoad], snapshot: Scheduler
     help.
     """
     requirements = condition.requirements
-    ordered = sorted(nodes, key=lambda load: (-_most_free(load, requirements), _name(load.node)))
+    ordered = sorted(nodes, key=lambda load: (-_free_share(load, requirements), _name(load.node)))
     if not isinstance(condition, ResourceFilter):
         ordered.sort(key=lambda load: _name(load.node))
     return Rejection(
@@ -152,7 +153,7 @@ def _named(condition: Filter, load: NodeLoad) -> str:
     if isinstance(condition, ReadyFilter):
         return f"{_name(load.node)} ({_state(load.node)})"
     if isinstance(condition, ResourceFilter):
-        return f"{_name(load.node)} ({', '.join(_free(load, condition.requirements))})"
+        return f"{_name(load.node)} ({', '.join(_describe_shortages(load, condition.requirements))})"
     return _name(load.node)
 
 
@@ -185,7 +186,7 @@ def _engine_hint(_: Filter, nodes: Sequence[NodeLoad], __: SchedulerSnapshot) ->
     return f"{_name(nodes[0].node)}: {nodes[0].node.description.engine_error}"
 
 
-def _most_free(load: NodeLoad, requirements: TaskRequirements) -> float:
+def _free_share(load: NodeLoad, requirements: TaskRequirements) -> float:
     """Returns the share of the task's reservation that is free on the node, for the scarcest resource; at most
     1.
     """
@@ -199,7 +200,7 @@ def _most_free(load: NodeLoad, requirements: TaskRequirements) -> float:
     return min(shares)
 
 
-def _free(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
+def _describe_shortages(load: NodeLoad, requirements: TaskRequirements) -> list[str]:
     """Returns a text such as ``1 of 4 CPUs free`` for each resource of which the node has too little."""
     free, total = load.free, load.node.description.resources
     found: list[str] = []
@@ -217,22 +218,22 @@ def _resource_hint(condition: Filter, nodes: Sequence[NodeLoad], _: SchedulerSna
     best, requirements = nodes[0], condition.requirements
     free, total, name = best.free, best.node.description.resources, _name(best.node)
     steps: list[str] = []
-    for flag, wanted, left, there, show, unit in (
+    for flag, wanted, left, in_all, show, unit in (
         ("--reserve-memory", requirements.memory_bytes, free.memory_bytes, total.memory_bytes, _size, ""),
         ("--reserve-cpu", requirements.nano_cpus, free.nano_cpus, total.nano_cpus, _cpus, " CPUs"),
     ):
-        if wanted > there:
-            steps.append(f"lower {flag}: {name} has {show(there)}{unit} in all")
+        if wanted > in_all:
+            steps.append(f"lower {flag}: {name} has {show(in_all)}{unit} in all")
         elif wanted > left:
             lower = f"lower {flag} to {show(left)}, or " if left > 0 else ""
             steps.append(f"{lower}free {show(wanted - max(left, 0))}{unit} on {name}")
     for kind, number in requirements.generic:
-        left, there = best.free_generic(kind), GenericStock().free(kind, total.generic_resources)
+        left, in_all = best.free_generic(kind), GenericStock().free(kind, total.generic_resources)
         if left < number:
             steps.append(
                 f"free {number - left} {kind} on {name}"
-                if number <= there
-                else f"{name} has {there} {kind} in all"
+                if number <= in_all
+                else f"{name} has {in_all} {kind} in all"
             )
     return "; ".join(steps)
 

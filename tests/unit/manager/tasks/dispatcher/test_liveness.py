@@ -158,6 +158,6 @@ def test_a_node_without_a_session_is_there_until_it_is_suspect_or_lost() -> None
     liveness.heard("b", now_s=100.0, period_s=1.0)
     liveness.hung_up("b", now_s=101.0)
     liveness.heard("c", now_s=103.0, period_s=1.0)
-    assert set(liveness.there(103.0)) == {"an earlier leader's", "a", "b", "c"}
-    assert set(liveness.there(103.5)) == {"b", "c"}, "a suspect node would hold up each task of an update"
-    assert "b" not in set(liveness.there(101.0 + RESTART_GRACE_S))
+    assert set(liveness.live_node_ids(103.0)) == {"an earlier leader's", "a", "b", "c"}
+    assert set(liveness.live_node_ids(103.5)) == {"b", "c"}, "a suspect node would hold up each task of an update"
+    assert "b" not in set(liveness.live_node_ids(101.0 + RESTART_GRACE_S))

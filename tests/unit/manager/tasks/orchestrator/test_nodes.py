@@ -369,7 +369,7 @@ def test_a_task_with_data_stops_after_those_without() -> None:
 
 
 @pytest.mark.parametrize(
-    ("node_id", "status", "restarts", "patience_s"),
+    ("node_id", "status", "restarts", "timeout_s"),
     [
         ("", TaskStatus(state=TaskState.PENDING, err="no suitable node (1 node not available)"), 0, 10),
         ("n2", TaskStatus(state=TaskState.STARTING), 9, 600),
@@ -377,14 +377,14 @@ def test_a_task_with_data_stops_after_those_without() -> None:
     ],
 )
 def test_a_drain_stops_a_task_whose_replacement_does_not_start(
-    node_id: str, status: TaskStatus, restarts: int, patience_s: int
+    node_id: str, status: TaskStatus, restarts: int, timeout_s: int
 ) -> None:
     service = service_of(mode_of("replicated", 1))
     new = task_of(service, "new", 1, created_at=timestamp(NOW_S))
     tasks = [task_of(service, "old", 1), replace(new, node_id=node_id, status=status, restarts=restarts)]
-    if patience_s:
-        early = plan_service(service, tasks, NODES, NOW_S + patience_s - 1)
-        assert (summary(early), early.wake_at_s) == ([], NOW_S + patience_s)
-    assert summary(plan_service(service, tasks, NODES, NOW_S + patience_s)) == [
+    if timeout_s:
+        early = plan_service(service, tasks, NODES, NOW_S + timeout_s - 1)
+        assert (summary(early), early.wake_at_s) == ([], NOW_S + timeout_s)
+    assert summary(plan_service(service, tasks, NODES, NOW_S + timeout_s)) == [
         ("change", "old", "shutdown", "node drained (its replacement does not start)")
     ]
