@@ -82,6 +82,14 @@ def deploy_project(
     return plan
 
 
+def build_mode(*, build: bool, no_build: bool) -> Literal["changed", "always", "never"]:
+    """Returns which images ``deploy_project`` builds for the options ``--build`` and ``--no-build``, of which the
+    second wins."""
+    if no_build:
+        return "never"
+    return "always" if build else "changed"
+
+
 def to_start(plan: ProjectPlan, translation: Translation, choices: Choices) -> list[str]:
     """Returns the names of the selected services that are stopped, and that the plan does not change."""
     names = _selected(translation, choices) - plan.services.keys()
@@ -103,8 +111,8 @@ def unchanged_line(
         "its builds were not compared": not builds
         and any("build" in s for s in project.model["services"].values()),
     }
-    said = (text for text, applies in limits.items() if applies)
-    return nothing_to_do(project.name, plan.before, _selected(translation, choices), said)
+    applying = (text for text, applies in limits.items() if applies)
+    return nothing_to_do(project.name, plan.before, _selected(translation, choices), applying)
 
 
 def _selected(translation: Translation, choices: Choices) -> set[str]:

@@ -29,7 +29,7 @@ log_options = together(
     click.option("-t", "--timestamps", is_flag=True, help="Show timestamps"),
 )
 _NODE, _SERVICE, _TASK = "com.docker.swarm.node.id", "com.docker.swarm.service.id", "com.docker.swarm.task.id"
-_SAID = "Error grabbing logs: "
+_MESSAGE_PREFIX = "Error grabbing logs: "
 #: The prefix of the daemon's messages about missing lines. Any other message of the daemon is an error.
 _NOTICE = "warning: "
 
@@ -118,11 +118,11 @@ def origin_of(context: str) -> LogOrigin:
     return LogOrigin(pairs.pop(_NODE), pairs.pop(_SERVICE), pairs.pop(_TASK), pairs)
 
 
-def notice_of(said: bytes) -> bytes:
+def notice_of(message: bytes) -> bytes:
     """Returns the line to print for a warning that the daemon has sent in a log stream. Raises CliError if the
     message is an error instead.
     """
-    text = said.decode(errors="replace").strip().removeprefix(_SAID)
+    text = message.decode(errors="replace").strip().removeprefix(_MESSAGE_PREFIX)
     if not text.startswith(_NOTICE):
         raise CliError(f"from the daemon: {text}")
     return f"{escaped(text)}\n".encode()

@@ -64,8 +64,8 @@ def history_lines(task: Task) -> list[str]:
     lines = []
     for event in extras_of(task).get("History") or ():
         detail, why = event.get("Detail", ""), event.get("Why", "")
-        said = f"{why}{f' ({detail})' if why and detail else detail}"
-        lines.append(f"{event.get('Event', '')}: {said}" if said else str(event.get("Event", "")))
+        explanation = f"{why} ({detail})" if why and detail else f"{why}{detail}"
+        lines.append(f"{event.get('Event', '')}: {explanation}" if explanation else str(event.get("Event", "")))
     return lines
 
 

@@ -31,9 +31,15 @@ def _domains(domains: list[Any], now: datetime) -> list[str]:
     """
     alike: dict[tuple[str, ...], list[str]] = {}
     for domain in domains:
-        said = (domain["State"], *(line for each in domain["Problems"] for line in _problem(each, now)))
-        alike.setdefault(said, []).append(domain["Name"] + domain["Path"])
-    return [line for (state, *rest), names in alike.items() for line in (f"{', '.join(names)}: {state}", *rest)]
+        description = (
+            domain["State"],
+            *(line for problem in domain["Problems"] for line in _problem(problem, now)),
+        )
+        alike.setdefault(description, []).append(domain["Name"] + domain["Path"])
+    lines = []
+    for (state, *problems), names in alike.items():
+        lines += [f"{', '.join(names)}: {state}", *problems]
+    return lines
 
 
 def _problem(problem: Any, now: datetime) -> list[str]:
@@ -60,11 +66,11 @@ def _obstacle(task: Any, now: datetime) -> str:
     """Returns the text that says why a task does not run, such as ``waits for 12s: TEXT`` or ``TEXT; next try in
     3s``.
     """
-    said = [task["Text"]] if task.get("Text") else []
+    parts = [task["Text"]] if task.get("Text") else []
     if what := task.get("What", "waits"):
         since = task.get("Since")
-        said.insert(0, f"{what} for {_seconds(now - parse_time(since))}" if since else what)
-    return ": ".join(said) + _next_try(task, now)
+        parts.insert(0, f"{what} for {_seconds(now - parse_time(since))}" if since else what)
+    return ": ".join(parts) + _next_try(task, now)
 
 
 def _next_try(found: Any, now: datetime) -> str:
@@ -80,11 +86,11 @@ def _rejections(rejections: list[Any]) -> list[str]:
     help.
     """
     rows = []
-    for one in rejections:
-        count, names = one.get("Nodes", 0), list(one.get("Names") or ())
+    for rejection in rejections:
+        count, names = rejection.get("Nodes", 0), list(rejection.get("Names") or ())
         more = ["..."] if len(names) < count else []
         text = f"{count} node{'' if count == 1 else 's'}" + (f": {', '.join(names + more)}" if names else "")
-        rows.append((one.get("Filter", ""), text, one.get("Hint", "")))
+        rows.append((rejection.get("Filter", ""), text, rejection.get("Hint", "")))
     return _columns(rows)
 
 

@@ -55,8 +55,12 @@ def _lines(plan: "ProjectPlan") -> Iterator[str]:
     from pyswarm.cli.deploy.planning.spec_diff import difference_line
 
     steps = plan.steps
-    yield from (f"+ volume {one.volume} on {host.name}, from {one.portable}" for one, host in plan.seeds)
-    yield from (f"+ volume {ref}, with its present files" for one in plan.recordings for ref in one.new_refs)
+    yield from (
+        f"+ volume {directory.volume} on {host.name}, from {directory.portable}" for directory, host in plan.seeds
+    )
+    yield from (
+        f"+ volume {ref}, with its present files" for recording in plan.recordings for ref in recording.new_refs
+    )
     yield from (f"~ {change}" for change in plan.volumes)
     yield from (line for edits in plan.edits for line in edits.lines())
     yield from (f"+ network {spec['Name']}" for spec in steps.networks)

@@ -117,8 +117,8 @@ def _undo_move(client: Client, name: str, move: MoveInRecord, timeout_s: int | N
         raise CliError(f"the move of {name} from Docker Compose is not finished, and only an admin can undo it")
     hosts = foreign_hosts(client)
     home = next((host for host in hosts if host.id == move.node_id), None)
-    present = {each.id for each in home.containers} if home else set()
-    left = tuple(each for each in move.containers if each.id in present)
+    present = {container.id for container in home.containers} if home else set()
+    left = tuple(container for container in move.containers if container.id in present)
     if home is None or not (left or home.error) or has_left(client, name, home):
         return False
     if volumes:

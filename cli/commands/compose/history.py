@@ -38,24 +38,26 @@ def history(client: Client, form: str | None, no_trunc: bool) -> None:
     A deployment's backup is the one that was taken on leaving it.
     """
     project, now = project_name(), datetime.now(UTC)
-    rows = [_row(each, now, in_full=no_trunc or form == "json") for each in deployments(client, project)]
+    rows = [
+        _row(deployment, now, in_full=no_trunc or form == "json") for deployment in deployments(client, project)
+    ]
     list_rows(rows, _COLUMNS, form, [name for name in _COLUMNS if name != "CreatedAt"])
     if not rows:
         note(f"Project {project} has no history: it begins with the next 'compose up' that changes it.")
 
 
 def _row(deployment: Any, now: datetime, *, in_full: bool) -> Row:
-    said, missing = deployment["Note"], deployment["MissingImages"]
+    summary, missing = deployment["Note"], deployment["MissingImages"]
     backups = [truncated_id(backup_id, in_full) for backup_id in deployment["Backups"]]
     return {
         "Number": deployment["Number"],
         "Created": ago(deployment["CreatedAt"], now),
         "CreatedAt": deployment["CreatedAt"],
-        "User": " on ".join(filter(None, (deployment["User"], said["Client"]))),
-        "Commit": said["Commit"] if in_full else _short(said["Commit"]),
+        "User": " on ".join(filter(None, (deployment["User"], summary["Client"]))),
+        "Commit": summary["Commit"] if in_full else _short(summary["Commit"]),
         "Status": deployment["State"] + (f", image gone: {', '.join(missing)}" if missing else ""),
         "Backup": abridged(backups, len(backups) if in_full else 1),
-        "Changes": abridged(said["Changes"], len(said["Changes"]) if in_full else _MAX_CHANGES),
+        "Changes": abridged(summary["Changes"], len(summary["Changes"]) if in_full else _MAX_CHANGES),
     }
 
 

@@ -28,14 +28,17 @@ def ls(client: Client, every: bool, filters: tuple[str, ...], form: str, quiet: 
 
     patterns = _patterns(filters)
     services = client.listed("services", {"label": [PROJECT_LABEL]})
-    projects = {each["Spec"]["Labels"][PROJECT_LABEL] for each in services if every or not is_stopped(each)}
-    rows = [
-        # The swarm does not know the client's files. This is what Compose shows then.
-        {"Name": name, "Status": status, "ConfigFiles": "N/A"}
-        for name in sorted(projects)
-        if not patterns or any(pattern.search(name) for pattern in patterns)
-        if (status := _status(client, name, every=every)) or every
-    ]
+    projects = {
+        service["Spec"]["Labels"][PROJECT_LABEL] for service in services if every or not is_stopped(service)
+    }
+    rows = []
+    for name in sorted(projects):
+        if patterns and not any(pattern.search(name) for pattern in patterns):
+            continue
+        status = _status(client, name, every=every)
+        if status or every:
+            # The swarm does not know the client's files. Docker Compose shows "N/A" in such a case.
+            rows.append({"Name": name, "Status": status, "ConfigFiles": "N/A"})
     if quiet:
         emit_lines(row["Name"] for row in rows)
     elif form == "json":
@@ -59,5 +62,7 @@ def _status(client: Client, project: str, *, every: bool) -> str:
     containers count only with ``every``.
     """
     snapshot = take_snapshot(client, project)
-    states = Counter(container_state(t) for each in snapshot.services.values() for t in snapshot.latest(each))
+    states = Counter(
+        container_state(task) for service in snapshot.services.values() for task in snapshot.latest(service)
+    )
     return ", ".join(f"{state}({count})" for state, count in sorted(states.items()) if every or state != "exited")

@@ -48,7 +48,7 @@ def new_tasks(
     if name not in before.services:
         deployed_services(client, project, [key])
 
-    def is_there(service: Service, snapshot: ProjectSnapshot) -> bool:
+    def has_new_tasks(service: Service, snapshot: ProjectSnapshot) -> bool:
         if _was_rolled_back(service):
             _require_version_of_files(client, key, service)
         tasks, coming = _running(service, snapshot, index), _may_come(service, snapshot, index)
@@ -58,12 +58,12 @@ def new_tasks(
             which = f" container #{index}" if index else ""
             raise NotRunning(f"service \"{key}\" is not running{which}; see 'pyswarm compose ps -a'")
         if not tasks and service.get("UpdateStatus", {}).get("State") in ("paused", "rollback_paused"):
-            raise _only_old(key, service)
+            raise _old_version_error(key, service)
         return bool(tasks) and not (every and coming)
 
     found = before
-    if not is_there(before.services[name], before):
-        found = wait_for(client, project, before, [name], is_there)
+    if not has_new_tasks(before.services[name], before):
+        found = wait_for(client, project, before, [name], has_new_tasks)
     return found, _running(found.services[name], found, index)
 
 
@@ -78,7 +78,8 @@ def of_replica(service: Service, snapshot: ProjectSnapshot, tasks: list[Task], i
         # The tasks of a global service have no numbers, so their slots are counted.
         slots = list(dict.fromkeys(map(slot_of, snapshot.latest(service))))[index - 1 : index]
     else:
-        slots = [str(index - is_job(mode))]
+        # The slots of a job are numbered from 0.
+        slots = [str(index - 1 if is_job(mode) else index)]
     return [task for task in tasks if slot_of(task) in slots]
 
 
@@ -131,10 +132,10 @@ def _require_version_of_files(client: Client, key: str, service: Service) -> Non
     others = frozenset(spec["Name"] for spec in translation.stack.services) - {name}
     choices = Choices(left_out=others, resolve_image="never")
     if name in Planner(client, project, translation, choices).plan().services:
-        raise _only_old(key, service)
+        raise _old_version_error(key, service)
 
 
-def _only_old(key: str, service: Service) -> CliError:
+def _old_version_error(key: str, service: Service) -> CliError:
     """Returns the error for a service that runs only its old version, as its update has failed."""
     name, why = service["Spec"]["Name"], service["UpdateStatus"].get("Message", "")
     return CliError(

@@ -78,8 +78,11 @@ def ps(
         for service in shown.values()
         for task in snapshot.latest(service)
     ]
-    rows += [_idle_row(project, each, no_trunc) for each in shown.values() if is_idle(each) and next_run(each)]
-    rows = [row for row in rows if (row["State"] in wanted if wanted else every or row["State"] != "exited")]
+    rows += [_idle_row(project, job, no_trunc) for job in shown.values() if is_idle(job) and next_run(job)]
+    if wanted:
+        rows = [row for row in rows if row["State"] in wanted]
+    elif not every:
+        rows = [row for row in rows if row["State"] != "exited"]
     rows.sort(key=lambda row: natural(row["Name"]))
     if quiet or only_services:
         emit_lines(dict.fromkeys(filter(None, (row["Service" if only_services else "ID"] for row in rows))))

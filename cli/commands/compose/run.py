@@ -116,7 +116,7 @@ def _create(
     from pyswarm.cli.deploy.one_off.copies import with_copies
     from pyswarm.cli.deploy.one_off.job import finish_spec, with_job
     from pyswarm.cli.deploy.planning.plan import Choices
-    from pyswarm.cli.deploy.rollout import deploy_project
+    from pyswarm.cli.deploy.rollout import build_mode, deploy_project
     from pyswarm.cli.deploy.waiting.watch import wait_until_up
 
     project, name = with_job(moved_project(client, project), job), service_name(project.name, job.key)
@@ -129,7 +129,7 @@ def _create(
         project,
         translation,
         Choices(keep_existing=True),
-        "never" if options["no_build"] else "always" if options["build"] else "changed",
+        build_mode(build=options["build"], no_build=options["no_build"]),
         quiet_build=options["quiet_build"],
     )
     if dependencies := sorted(spec["Name"] for spec in translation.stack.services if spec["Name"] != name):

@@ -66,15 +66,18 @@ def targets(
     snapshot = take_snapshot(client, project)
     if is_foreign(snapshot.services):
         raise CliError(f"the stack {project} was not made by 'compose up': use 'pyswarm stack' and 'service'")
-    run_of = {name: each["Spec"]["Labels"].get(ONE_OFF_LABEL) for name, each in snapshot.services.items()}
+    run_of = {name: service["Spec"]["Labels"].get(ONE_OFF_LABEL) for name, service in snapshot.services.items()}
     selected = {service_name(project, key): key for key in keys or (files.model["services"] if files else ())}
     missing = [key for name, key in selected.items() if name not in snapshot.services]
     if missing and files is None:
         raise CliError(f"no such service: {missing[0]}")
     everything = not keys and (orphans or files is None)
-    names = [
-        name
-        for name, key in sorted(run_of.items())
-        if (one_offs or not key) and (everything or (service_name(project, key) if key else name) in selected)
-    ]
+    names = []
+    for name, origin in sorted(run_of.items()):
+        if origin and not one_offs:
+            continue
+        # A job of ``compose run`` is selected with the service that it was made of.
+        selected_as = service_name(project, origin) if origin else name
+        if everything or selected_as in selected:
+            names.append(name)
     return SelectedServices(project, snapshot, names, missing, files)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 import click
 
@@ -81,7 +81,7 @@ def up(
     from pyswarm.cli.deploy.elections.checks import outlast_elections
     from pyswarm.cli.deploy.history.record import Recorder
     from pyswarm.cli.deploy.reporting.lost_hosts import lost_host_warnings
-    from pyswarm.cli.deploy.rollout import deploy_project, print_addresses
+    from pyswarm.cli.deploy.rollout import build_mode, deploy_project, print_addresses
     from pyswarm.cli.deploy.storage.data_guard.facts import DataChoice
     from pyswarm.cli.deploy.storage.data_guard.image_volumes import kept_with_data
     from pyswarm.cli.deploy.storage.data_guard.moved_volumes import with_moves
@@ -104,7 +104,7 @@ def up(
     with locked as (selection, lock):
         project, translation, choices = selection
         recorder = Recorder(client, lock)
-        answer = DataChoice("keep" if keep_data else "empty" if start_empty else "", typed_command())
+        answer = DataChoice(_data_answer(keep_data=keep_data, start_empty=start_empty), typed_command())
         # A move changes no image, and backs up at its end. Repeated after that, it is a plain ``up``.
         backs_up = not no_backup and choices.takeover is None
         choices = choices._replace(data=answer, backs_up=backs_up, command=bare_command, sent_paths=send)
@@ -113,7 +113,7 @@ def up(
             project,
             translation,
             choices,
-            "always" if build else "never" if options["no_build"] else "changed",
+            build_mode(build=build, no_build=options["no_build"]),
             quiet_build=quiet_build,
             recorder=recorder,
         )
@@ -134,6 +134,13 @@ def up(
     deployed = [with_moves(spec, plan.moves.get(spec["Name"], ())) for spec in specs]
     print_protection(client, deployed)
     warn_if_untrusted(client, deployed)
+
+
+def _data_answer(*, keep_data: bool, start_empty: bool) -> Literal["keep", "empty", ""]:
+    """Returns the user's choice for data that a new image or name would leave behind; empty if there is none."""
+    if keep_data:
+        return "keep"
+    return "empty" if start_empty else ""
 
 
 @contextmanager

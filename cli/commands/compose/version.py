@@ -13,4 +13,9 @@ from pyswarm.common.version import VERSION
 @click.option("--short", is_flag=True, help="Show only the version number")
 def version(form: str | None, short: bool) -> None:
     """Show the version of this client. 'pyswarm version' also shows the daemon's."""
-    emit(VERSION if short else f'{{"version":"v{VERSION}"}}' if form == "json" else VERSION_LINE)
+    if short:
+        emit(VERSION)
+    elif form == "json":
+        emit(f'{{"version":"v{VERSION}"}}')
+    else:
+        emit(VERSION_LINE)

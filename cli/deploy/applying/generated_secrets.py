@@ -46,7 +46,9 @@ def generate_secrets(client: Client, project: Project) -> None:
     old password protects.
     """
     unused = _still_unused(client, project)
-    missing = {key: each for key, each in _generated(project).items() if not os.path.lexists(each.get("file", ""))}
+    missing = {
+        key: secret for key, secret in _generated(project).items() if not os.path.lexists(secret.get("file", ""))
+    }
     if not missing and not unused:
         return
     deployed = _deployed_names(client)
@@ -60,7 +62,7 @@ def generate_secrets(client: Client, project: Project) -> None:
         if secret["name"] in deployed:
             message = f"{secret['file']} {problems[key]}, and the swarm has this secret: get a copy of the file"
             raise project.error("secrets", key, "file", message=message)
-    unproven = missing | {key: each for key, each in unused.items() if _mtime_s(each) != _LEFT_OUT_MTIME_S}
+    unproven = missing | {key: secret for key, secret in unused.items() if _mtime_s(secret) != _LEFT_OUT_MTIME_S}
     if volume := unproven and _volume_left(client, project.name):
         key, secret = next(iter(unproven.items()))
         message = (
@@ -112,7 +114,9 @@ def _deployed_names(client: Client) -> set[str]:
 def _generated(project: Project) -> dict[str, Config]:
     """Returns the project's secrets that have ``x-pyswarm-generate``, by their keys."""
     declared = project.model.get("secrets", {})
-    return {key: each for key, each in declared.items() if _KEY in (project.position("secrets", key).data or ())}
+    return {
+        key: secret for key, secret in declared.items() if _KEY in (project.position("secrets", key).data or ())
+    }
 
 
 def _unused(project: Project) -> dict[str, Config]:
@@ -177,7 +181,9 @@ def _path_left(client: Client, project: Project) -> str:
         return ""
     mounts = (mount for service in project.all_services.values() for mount in service.get("volumes", ()))
     sources = [normalized(m.get("source", "")) for m in mounts if m["type"] == "bind" and not m.get("read_only")]
-    for volume in client.get("/pyswarm/volumes")["Volumes"] if sources else ():
+    if not sources:
+        return ""
+    for volume in client.get("/pyswarm/volumes")["Volumes"]:
         name, about = volume["Name"], volume["Pyswarm"]
         if is_path(name) and not about["Claims"] and any(is_within(source, name) for source in sources):
             return on_host(about["Hostname"], name)

@@ -77,7 +77,7 @@ class Dockerfile(NamedTuple):
         if (numbers := re.match(r"(\d+)\.(\d+)", engine_version)) is None:
             return None
         release = int(numbers[1]), int(numbers[2])
-        return next((each for each in self.recent if release < _FIRST_ENGINE[each.name]), None)
+        return next((feature for feature in self.recent if release < _FIRST_ENGINE[feature.name]), None)
 
 
 def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
@@ -95,8 +95,8 @@ def analyze(content: bytes, args: Mapping[str, str], target: str) -> Dockerfile:
         images = tuple(_images(instructions, args, parsed.escape_token))
     except ValueError:
         return Dockerfile()
-    features = (Feature(each.start_line, name) for each in instructions for name in _features(each, args))
-    used = (Feature(each.start_line, name) for each in instructions for name in _syntax(each))
+    features = (Feature(step.start_line, name) for step in instructions for name in _buildkit_features(step, args))
+    used = (Feature(step.start_line, name) for step in instructions for name in _syntax(step))
     recent = tuple(feature for feature in used if feature.name in _FIRST_ENGINE)
     return Dockerfile(images, next(features, None), recent, bool(_NAMES_FRONTEND.match(text)))
 
@@ -130,7 +130,7 @@ def _images(instructions: list[DockerfileInstruction], args: Mapping[str, str], 
             raise ExpandsTooFar(line)
         return ShellLex(escape, env=values, skip_unset_env=False).process_word(word)
 
-    for instruction in takewhile(lambda each: each.name == "ARG", instructions):
+    for instruction in takewhile(lambda leading: leading.name == "ARG", instructions):
         for name, _, default in (word.partition("=") for word in instruction.args):
             values[name] = args[name] if name in args else expanded(default, instruction.start_line)
     stages = {"scratch"}
@@ -170,7 +170,7 @@ def _syntax(instruction: DockerfileInstruction) -> Iterator[str]:
     yield from (f"{instruction.name} {flag.partition('=')[0]}" for flag in instruction.flags)
 
 
-def _features(instruction: DockerfileInstruction, args: Mapping[str, str]) -> Iterator[str]:
+def _buildkit_features(instruction: DockerfileInstruction, args: Mapping[str, str]) -> Iterator[str]:
     """Yields the names of what an instruction uses that the classic builder lacks: here-documents, newer flags,
     and platform arguments that ``args`` does not set.
     """

@@ -88,8 +88,11 @@ def old_engine_remedy(source: BuildSource, engine_version: str, *, has_buildx: b
     feature = source.dockerfile.too_recent_for(engine_version)
     if feature is None or (has_buildx and source.dockerfile.names_frontend):
         return ""
-    steps = [] if source.dockerfile.names_frontend else ["make '# syntax=docker/dockerfile:1' its first line"]
-    steps += [] if has_buildx else ["build with docker's buildx plugin"]
+    steps = []
+    if not source.dockerfile.names_frontend:
+        steps.append("make '# syntax=docker/dockerfile:1' its first line")
+    if not has_buildx:
+        steps.append("build with docker's buildx plugin")
     return (
         f"the host's Docker Engine {engine_version} is too old for {feature.name} in line {feature.line} of the "
         f"Dockerfile: {' and '.join(steps)}, or upgrade the engine"
@@ -155,12 +158,14 @@ def _outdated(client: Client, project: Project, sources: list[BuildSource]) -> l
     unknown = [s for s in sources if source_tag(s) not in local.get(s.build.image, {}).get("RepoTags", ())]
     # Only now are all nodes asked: the image may have been built on another manager.
     everywhere = client.get("/pyswarm/images")["Images"] if unknown else []
-    keys = {tag: each["Pyswarm"]["Key"] for each in everywhere for tag in each["Pyswarm"].get("SourceTags", ())}
-    return [
-        (source, "" if is_forced(source) else keys.get(source_tag(source), ""))
-        for source in sources
-        if is_forced(source) or (source in unknown and not _built_elsewhere(source, local, everywhere))
-    ]
+    keys = {tag: image["Pyswarm"]["Key"] for image in everywhere for tag in image["Pyswarm"].get("SourceTags", ())}
+    lacking = []
+    for source in sources:
+        if is_forced(source):
+            lacking.append((source, ""))
+        elif source in unknown and not _built_elsewhere(source, local, everywhere):
+            lacking.append((source, keys.get(source_tag(source), "")))
+    return lacking
 
 
 def _built_elsewhere(source: BuildSource, local: Mapping[str, Any], everywhere: list[Any]) -> bool:

@@ -15,7 +15,7 @@ def dependencies_of(service: Service) -> dict[str, str]:
     for.
     """
     given = service["Spec"].get("Pyswarm", {}).get("DependsOn", ())
-    return {each["Service"]: each.get("Condition", "started") for each in given}
+    return {dependency["Service"]: dependency.get("Condition", "started") for dependency in given}
 
 
 def with_dependencies(names: Iterable[str], services: Mapping[str, Service]) -> list[str]:

@@ -20,7 +20,7 @@ def owners(services: Mapping[str, Service]) -> set[str]:
     """Returns the names of the services whose network namespace another service uses. Sidecars that are jobs do
     not count.
     """
-    return {_owner_of(each) for each in services.values() if not is_job(mode_of(each["Spec"]))} - {""}
+    return {_owner_of(service) for service in services.values() if not is_job(mode_of(service["Spec"]))} - {""}
 
 
 def why_blocked(service: Service, services: Mapping[str, Service], starting: Collection[str] = ()) -> str:

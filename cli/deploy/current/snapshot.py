@@ -10,7 +10,7 @@ from pyswarm.cli.api.outages import asked_again
 from pyswarm.cli.api.stack_objects import filters_of
 from pyswarm.cli.shared.output import natural, note
 from pyswarm.cli.shared.units import parse_time
-from pyswarm.cli.tasks.states import has_ended, has_process, name_of, slot_of
+from pyswarm.cli.tasks.states import has_ended, has_process, is_live, name_of, slot_of
 
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import JobStatus, Node, Service, Task
@@ -38,6 +38,16 @@ class ProjectSnapshot(NamedTuple):
         """
         run = _run_of(service.get("JobStatus") or {})
         return [task for task in self.tasks_of(service) if task["ID"] in self.up_to_date and _run_of(task) == run]
+
+    def outdated_tasks(self, service: Service) -> list[Task]:
+        """Returns the service's tasks of an earlier spec that are still wanted, have not ended, and are not on a
+        node that is down."""
+        tasks = self.tasks_of(service)
+        return [
+            task
+            for task in tasks
+            if is_live(task) and task["ID"] not in self.up_to_date and not self.is_lost(task)
+        ]
 
     def is_lost(self, task: Task) -> bool:
         """Returns whether the task's node is down or removed, so that the task's state cannot be trusted."""

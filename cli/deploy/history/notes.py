@@ -20,9 +20,7 @@ def describe(project: str, directory: Path, plan: ProjectPlan, renames: Sequence
     """
     return {
         "Commit": _commit(directory),
-        "Changes": list(_changes(f"{project}_", plan, renames))
-        if not plan.is_empty
-        else ["completes the last one"],
+        "Changes": ["completes the last one"] if plan.is_empty else list(_changes(f"{project}_", plan, renames)),
         "DataChanges": list(_data_changes(plan)),
         "Renamed": [rename.old for rename in renames],
     }
@@ -33,7 +31,8 @@ def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Itera
     the project's ``prefix``.
     """
     for name, change in sorted(plan.services.items()):
-        yield ("+{}" if change.action == "create" else "{} ({})").format(name.removeprefix(prefix), _keys(change))
+        short_name = name.removeprefix(prefix)
+        yield f"+{short_name}" if change.action == "create" else f"{short_name} ({_changed_keys(change)})"
     gone = {service["Spec"]["Name"] for service in plan.steps.gone} | {rename.old for rename in renames}
     yield from (f"-{name.removeprefix(prefix)}" for name in sorted(gone - plan.services.keys()))
     yield from (f"{file.kind} {file.spec['Name'].removeprefix(prefix)}" for file in plan.steps.present_files)
@@ -41,9 +40,13 @@ def _changes(prefix: str, plan: ProjectPlan, renames: Sequence[Rename]) -> Itera
     yield from (f"files in {path}" for path in plan.edited_paths)
 
 
-def _keys(change: ServiceChange) -> str:
+def _changed_keys(change: ServiceChange) -> str:
     """Returns a short list of what changes in a service, such as ``image, env``, or else ``restart``."""
-    keys = {each.path.partition(".")[0].lower() for each in change.differences if not each.path.endswith(".image")}
+    keys = {
+        difference.path.partition(".")[0].lower()
+        for difference in change.differences
+        if not difference.path.endswith(".image")
+    }
     others = ["files"] if any(reason.startswith("new content") for reason in change.reasons) else []
     found = [*(["image"] if change.has_new_image else []), *sorted(keys - {"image"}), *others]
     return abridged(found, _MAX_KEYS) or "restart"

@@ -89,11 +89,11 @@ class Recorder:
         if self._has_begun:
             with suppress(CliError):
                 self._send(state)
-                for line in _ways_back(self._lock.project, deployments(self._client, self._lock.project)):
+                for line in _rollback_hints(self._lock.project, deployments(self._client, self._lock.project)):
                     note(line)
 
 
-def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
+def _rollback_hints(project: str, history: list[Any]) -> Iterator[str]:
     """Yields lines with the commands that roll back after a failed deployment, or that repeat a failed rollback.
     Yields nothing if the failure has left the project as it was.
     """
@@ -102,7 +102,7 @@ def _ways_back(project: str, history: list[Any]) -> Iterator[str]:
     present = history[-1]["Note"]
     rollback = command_line("pyswarm compose", option("-p", project), "rollback")
     rollback_with_data = command_line(rollback, option("--data"))
-    for target in (each for each in history if each["IsRollbackTarget"]):
+    for target in (deployment for deployment in history if deployment["IsRollbackTarget"]):
         number = str(target["Number"])
         if present["RollbackTo"] == target["Number"]:
             yield f"To try again: {command_line(rollback_with_data if present['WithData'] else rollback, number)}"

@@ -31,14 +31,17 @@ def plan_lines(plan: RollbackPlan) -> Iterator[str]:
     yield from (f"{'+' if file.is_new else '~'} {file.kind} {file.name}" for file in plan.files)
     yield from (f"- service {name}" for name in sorted((*plan.removed_first, *plan.removed_last)))
     for step in sorted(plan.services, key=lambda step: step.wanted.name):
-        remarks = ["remove and create, as a mode cannot be changed"] if step.is_created and step.present else []
-        remarks += ["the job does not run"] if step.wanted.mode.is_job else []
+        remarks = []
+        if step.is_created and step.present:
+            remarks.append("remove and create, as a mode cannot be changed")
+        if step.wanted.mode.is_job:
+            remarks.append("the job does not run")
         remark = f": {'; '.join(remarks)}" if remarks else ""
         yield f"{'+' if step.present is None else '~'} service {step.wanted.name}{remark}"
         yield from map(difference_line, _differences(step))
-        is_rebuilt = step.present is not None and step.present.image == step.wanted.image and step.has_other_image
-        reasons = [*step.reasons, *([f"earlier build of {step.wanted.image}"] if is_rebuilt else [])]
-        yield from (f"    ~ {reason}" for reason in reasons)
+        yield from (f"    ~ {reason}" for reason in step.reasons)
+        if step.present is not None and step.present.image == step.wanted.image and step.has_other_image:
+            yield f"    ~ earlier build of {step.wanted.image}"
 
 
 def _differences(step: ServiceStep) -> list[Difference]:

@@ -35,13 +35,13 @@ def with_copies(client: Client, project: Project, stack: Stack, name: str) -> St
 
     def objects(kind: str, given: list[FileObject]) -> list[FileObject]:
         found = []
-        for one in given:
-            key = kind, one.spec["Name"]
+        for file in given:
+            key = kind, file.spec["Name"]
             if key not in copies or key in used_by_others:
-                found.append(one)
+                found.append(file)
             if key in copies:
-                labels = {**one.spec["Labels"], ONE_OFF_LABEL: name}
-                found.append(one._replace(spec={**one.spec, "Name": copies[key], "Labels": labels}))
+                labels = {**file.spec["Labels"], ONE_OFF_LABEL: name}
+                found.append(file._replace(spec={**file.spec, "Name": copies[key], "Labels": labels}))
         return found
 
     return stack._replace(secrets=objects("secret", stack.secrets), configs=objects("config", stack.configs))

@@ -50,7 +50,7 @@ def with_job(project: Project, job: OneOffJob) -> Project:
     labels = {ONE_OFF_LABEL: job.service, IMAGE_VOLUMES_LABEL: "cache"}
     if job.with_ports and (allow := given.get("deploy", {}).get("labels", {}).get(PORTS_ALLOW_LABEL)):
         labels[PORTS_ALLOW_LABEL] = allow
-    once = {
+    job_service = {
         **{key: value for key, value in given.items() if key not in _LEFT_OUT},
         **({"ports": given.get("ports", [])} if job.with_ports else {}),
         **job.overrides,
@@ -63,13 +63,13 @@ def with_job(project: Project, job: OneOffJob) -> Project:
         "restart": "no",
         "deploy": {**deploy, "mode": "replicated-job", "labels": labels},
     }
-    kept = {key: one for key, one in services.items() if job.with_dependencies and key != job.service}
+    kept = {key: other for key, other in services.items() if job.with_dependencies and key != job.service}
     # Errors in the job then name the service's lines.
     written = project.position("services").data
     written[job.key] = written[job.service]
     return project._replace(
-        model={**project.model, "services": {**kept, job.key: once}},
-        disabled={**project.disabled, **{key: one for key, one in services.items() if key not in kept}},
+        model={**project.model, "services": {**kept, job.key: job_service}},
+        disabled={**project.disabled, **{key: other for key, other in services.items() if key not in kept}},
     )
 
 
@@ -93,7 +93,9 @@ def finish_spec(translation: Translation, name: str, service: dict[str, Any], *,
         template.setdefault("Pyswarm", {})["AwaitAttach"] = True
     # Anonymous volumes of services get names to survive updates. Those of the job are to go with its task.
     anonymous = {
-        one["target"] for one in service.get("volumes", ()) if one["type"] == "volume" and not one.get("source")
+        volume["target"]
+        for volume in service.get("volumes", ())
+        if volume["type"] == "volume" and not volume.get("source")
     }
     for mount in template["ContainerSpec"].get("Mounts", ()):
         if unescaped(mount["Target"]) in anonymous:

@@ -67,17 +67,17 @@ def _wait_for(client: Client, name: str, is_reached: Callable[[str], bool]) -> T
     """Returns the job's first task once the task has ended, or ``is_reached`` accepts its state. Meanwhile it
     prints why the task is pending.
     """
-    said = ""
+    shown_error = ""
     while True:
         tasks = asked_again(lambda: client.listed("tasks", {"service": [name]}), _say)
         if tasks:
-            task = min(tasks, key=lambda one: one["CreatedAt"])
+            task = min(tasks, key=lambda found: found["CreatedAt"])
             status = task["Status"]
             if has_ended(task) or is_reached(status["State"]):
                 return task
-            if status.get("Err", said) != said:
-                said = status["Err"]
-                _say(f"Waiting: {said}")
+            if status.get("Err", shown_error) != shown_error:
+                shown_error = status["Err"]
+                _say(f"Waiting: {shown_error}")
         else:
             client.one("services", name)  # fails if somebody has removed the job
         time.sleep(_POLL_S)

@@ -60,11 +60,10 @@ def compare_contents(
     """Asks the leader which of the ``files`` differ from the stack's secrets and configs, and which of the
     ``services`` have a newer build of their image.
     """
-    stored = {
-        (kind, found["Spec"]["Name"]): found
-        for kind in sorted({file.kind for file in files})
-        for found in listed(client, f"{kind}s", stack)
-    }
+    stored = {}
+    for kind in sorted({file.kind for file in files}):
+        for found in listed(client, f"{kind}s", stack):
+            stored[kind, found["Spec"]["Name"]] = found
     existing = [file for file in files if file.key in stored]
     versions: dict[FileKey, int | None] = dict.fromkeys(file.key for file in files)
     try:
@@ -91,7 +90,9 @@ def _ask_leader(client: Client, files: list[StackFile], services: list[str]) -> 
     """
     changed: set[FileKey] = set()
     rebuilt: set[str] = set()
-    for batch in _batches(files) if files or services else ():
+    if not files and not services:
+        return changed, rebuilt
+    for batch in _batches(files):
         body = {field: [file.spec for file in batch if file.kind == kind] for kind, field in _KEYS.items()}
         answer = client.post("/pyswarm/stacks/compare", {**body, "Services": services})
         changed.update((kind, name) for kind, field in _KEYS.items() for name in answer[field])

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from pyswarm.cli.api.client import Client
+from pyswarm.cli.composefile.cluster.mounts.storage import Directory
 from pyswarm.cli.composefile.cluster.translate import Translation
 from pyswarm.cli.composefile.convert.contents import read_contents
 from pyswarm.cli.composefile.convert.host import check_policy
@@ -138,7 +139,7 @@ class ProjectPlan(NamedTuple):
     def is_empty(self) -> bool:
         """Whether the swarm matches the files already."""
         is_sent = bool(self.edited_paths)
-        is_recorded = not any(one.new for one in self.recordings)
+        is_recorded = not any(recording.new for recording in self.recordings)
         return not any(self.steps) and not is_sent and not self.seeds and not self.volumes and is_recorded
 
 
@@ -163,7 +164,7 @@ class Planner:
         self._needs = translation.needs
         self._choices = choices
         files = [StackFile.of(*content) for content in read_contents(translation.stack, [project.source])]
-        self._files = _needed(files, translation.stack.services, choices.left_out)
+        self._files = _needed_files(files, translation.stack.services, choices.left_out)
         self._deployment = StackDeployer(client, project.name, choices.takeover, services)
         present = self._deployment.services
         if is_foreign(present, {spec["Name"] for spec in translation.stack.services}) and not choices.take_over:
@@ -183,18 +184,12 @@ class Planner:
         self._volumes, notices = check_image_data(client, [specs[n] for n in specs if n not in skipped], present)
         self._notices += notices
         self._requests = dict(self._service_requests(specs, translation.resolve_image))
-        mounts = [mount for _, mount in recorded(self._volumes)]
         #: By service, what has become of the data at paths that its image no longer uses.
-        self.moves = {
-            name: earlier_moves(each.spec, present.get(name), [m.target for m in mounts if m.service_name == name])
-            for name, each in self._requests.items()
-        }
+        self.moves = self._earlier_moves(present)
         self._defined = {
             service_name(project.name, key) for key in (*project.model["services"], *project.disabled)
         }
-        mounted = {one for name in specs.keys() - choices.left_out for one in mounted_volumes(specs[name])}
-        mounted -= {seed.directory.volume for seed in self._seeds}
-        self._directories = [one for name, one in translation.storage.directories.items() if name in mounted]
+        self._directories = self._existing_directories(specs, translation)
         keys = {service_name(project.name, key): key for key in project.model["services"]}
         self._editor = Editor(client, present, keys, resend=bool(choices.forced), keep=choices.keep_existing)
         self._live_copies: list[LiveCopy] = []
@@ -210,7 +205,6 @@ class Planner:
         stack = self._project.name
         before = take_snapshot(self._client, stack)
         networks = self._client.listed("networks", {"scope": ["swarm"]})
-        network_names = {network["Id"]: network["Name"] for network in networks}
         contents = compare_contents(
             self._client, stack, self._files, self._requests.keys() & before.services.keys()
         )
@@ -219,38 +213,45 @@ class Planner:
         live_edits = plan_live_edits(
             self._client, self._live_copies, self._sent_paths, hostnames, self._choices.command
         )
-        reruns = {name: f"new files in {one.directory.portable}" for one in edits for name in one.reruns}
-        services = {
-            name: change
-            for name in self._requests
-            if (change := self._change(name, before, network_names, contents, reruns.get(name, "")))
-        }
-        left = orphans(before.services, self._defined)
+        services = self._service_changes(before, networks, contents, edits)
+        orphaned = orphans(before.services, self._defined)
         gone = [before.services[name] for name, change in services.items() if change.action == "replace"]
         self._require_free_names(
             [name for name, change in services.items() if change.action == "create"], networks
         )
-        volumes, unchangeable = volume_changes(self._client, [each.spec for each in self._requests.values()])
+        volumes, unchangeable = volume_changes(self._client, [request.spec for request in self._requests.values()])
         try:
-            steps = self._steps(services, gone + (left if self._choices.remove_orphans else []), contents, volumes)
+            steps = self._steps(
+                services, gone + (orphaned if self._choices.remove_orphans else []), contents, volumes
+            )
         except CliError as exc:
             # A service that was renamed in the files still holds its ports.
-            if any(f"'{service['Spec']['Name']}'" in str(exc) for service in left):
+            if any(f"'{service['Spec']['Name']}'" in str(exc) for service in orphaned):
                 raise CliError(f"{exc}; the files no longer define it, and --remove-orphans removes it") from exc
             raise
         notices = self._notices + [line for name in self.moves for line in move_notices(name, self.moves[name])]
         warnings = [
             *notices,
-            *(warning for one in edits for warning in one.warnings),
-            *(warning for one in live_edits for warning in one.warnings),
+            *(warning for edit in edits for warning in edit.warnings),
+            *(warning for edit in live_edits for warning in edit.warnings),
             *unchangeable,
             *self._unresolved(services),
-            *self._warnings(networks, left, contents.is_certain),
+            *self._warnings(networks, orphaned, contents.is_certain),
             *left_unprotected(self._client, self._project, before.services, steps),
         ]
         return ProjectPlan(
-            before, steps, services, warnings, self._seeds, edits, volumes, warnings != notices, self.moves
-        )._replace(recordings=self._recordings, live_edits=live_edits)
+            before=before,
+            steps=steps,
+            services=services,
+            warnings=warnings,
+            seeds=self._seeds,
+            edits=edits,
+            volumes=volumes,
+            is_incomplete=warnings != notices,
+            moves=self.moves,
+            recordings=self._recordings,
+            live_edits=live_edits,
+        )
 
     def guard_data(self, plan: ProjectPlan) -> list[Rename]:
         """Checks that no new image or new name would make a service start without its data, and updates ``moves``.
@@ -295,6 +296,35 @@ class Planner:
         # This comes last because it reads whole directories, and a project that moves in is down until here.
         store_first_states(self._client, self._live_copies)
 
+    def _earlier_moves(self, present: dict[str, Service]) -> dict[str, list[RemountedVolume]]:
+        """Returns for each service what earlier deployments did with data at paths that its image has given up."""
+        mounts = [mount for _, mount in recorded(self._volumes)]
+        moves = {}
+        for name, request in self._requests.items():
+            targets = [mount.target for mount in mounts if mount.service_name == name]
+            moves[name] = earlier_moves(request.spec, present.get(name), targets)
+        return moves
+
+    def _existing_directories(self, specs: dict[str, Spec], translation: Translation) -> list[Directory]:
+        """Returns the ``./directories`` that the selected services mount and that need no new volume. Their edits
+        may have to be sent."""
+        selected = specs.keys() - self._choices.left_out
+        mounted = {volume for name in selected for volume in mounted_volumes(specs[name])}
+        mounted -= {seed.directory.volume for seed in self._seeds}
+        return [directory for name, directory in translation.storage.directories.items() if name in mounted]
+
+    def _service_changes(
+        self, before: ProjectSnapshot, networks: list[Network], contents: ContentChanges, edits: list[Edits]
+    ) -> dict[str, ServiceChange]:
+        """Returns the change of each service that is not up to date, by name."""
+        network_names = {network["Id"]: network["Name"] for network in networks}
+        reruns = {name: f"new files in {edit.directory.portable}" for edit in edits for name in edit.reruns}
+        changes = {}
+        for name in self._requests:
+            if change := self._change(name, before, network_names, contents, reruns.get(name, "")):
+                changes[name] = change
+        return changes
+
     def _steps(
         self,
         services: dict[str, ServiceChange],
@@ -315,12 +345,13 @@ class Planner:
         steps = self._deployment.check(checked, self._files, gone)._replace(services=specs)
         # Services follow a new version by themselves, so those that are to stay as they are must get none.
         updated = [] if self._choices.keep_existing else steps.present_files
-        for file in () if self._choices.take_over else updated:
-            if not self._deployment.owns(file):
-                raise CliError(
-                    f"the {file.kind} {file.spec['Name']} exists outside the project: declare it with "
-                    "external: true, or use --take-over to replace its content"
-                )
+        if not self._choices.take_over:
+            for file in updated:
+                if not self._deployment.owns(file):
+                    raise CliError(
+                        f"the {file.kind} {file.spec['Name']} exists outside the project: declare it with "
+                        "external: true, or use --take-over to replace its content"
+                    )
         return steps._replace(present_files=[file for file in updated if file.key not in contents.same])
 
     def _service_requests(
@@ -330,11 +361,10 @@ class Planner:
         ``policies`` says for each service when to ask the registry.
         """
         project, choices, resolver = self._project, self._choices, ImageResolver(self._client)
-        built = {
-            with_tag(image_of(specs[name]))
-            for key, service in project.model["services"].items()
-            if "build" in service and (name := service_name(project.name, key)) in specs
-        }
+        built = set()
+        for key, service in project.model["services"].items():
+            if "build" in service and (name := service_name(project.name, key)) in specs:
+                built.add(with_tag(image_of(specs[name])))
         absent = choices.left_out - self._deployment.services.keys()
         joined = owners(self._deployment.services)
         for name, spec in specs.items():
@@ -353,7 +383,7 @@ class Planner:
                 # A sidecar keeps running when its profile is not active.
                 spec["Labels"] = {**spec["Labels"], HAS_SIDECARS_LABEL: "true"}
             if dependencies := spec["Pyswarm"].get("DependsOn"):
-                awaited = [each for each in dependencies if each["Service"] not in absent]
+                awaited = [dependency for dependency in dependencies if dependency["Service"] not in absent]
                 spec["Pyswarm"] = {**spec["Pyswarm"], "DependsOn": awaited}
             yield name, service_request(spec, present, resolver, policy, auth)._replace(takes_new_build=True)
 
@@ -404,7 +434,9 @@ class Planner:
                 raise CliError(
                     f"the network {network['Name']} exists outside the project: declare it with external: true"
                 )
-        for service in self._client.listed("services", {"name": [f"{self._project.name}_"]}) if names else ():
+        if not names:
+            return
+        for service in self._client.listed("services", {"name": [f"{self._project.name}_"]}):
             if (name := service["Spec"]["Name"]) in names:
                 raise CliError(
                     f"the service {name} exists outside the project: remove it, or choose a name with -p"
@@ -418,14 +450,14 @@ class Planner:
             if name not in changed and "@" in image_of(request.spec):
                 yield from request.unresolved
 
-    def _warnings(self, networks: list[Network], left: list[Service], is_compared: bool) -> Iterator[str]:
+    def _warnings(self, networks: list[Network], orphaned: list[Service], is_compared: bool) -> Iterator[str]:
         """Yields the warnings about orphaned services, networks with other settings, and files that could not be
         compared.
 
         A network with other settings raises CliError instead, unless existing services are to stay as they are.
         """
-        if left and not self._choices.remove_orphans:
-            names = ", ".join(service["Spec"]["Name"] for service in left)
+        if orphaned and not self._choices.remove_orphans:
+            names = ", ".join(service["Spec"]["Name"] for service in orphaned)
             yield f"the files no longer define {names}; 'compose up --remove-orphans' removes such services"
         for line in changed_networks(self._project, self._stack.networks, networks):
             if not self._choices.keep_existing:
@@ -435,7 +467,7 @@ class Planner:
             yield "secrets and configs count as changed, as a manager of an earlier release cannot compare them"
 
 
-def _needed(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
+def _needed_files(files: list[StackFile], specs: list[Spec], left_out: Collection[str]) -> list[StackFile]:
     """Returns the secrets and configs that the services use which are not ``left_out``. A new version of any other
     file would restart a service that is left out.
     """

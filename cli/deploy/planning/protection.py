@@ -53,7 +53,7 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: De
     sites = _sites(_specs_after(present, steps).values())
     for spec in steps.services:
         if service := present.get(spec["Name"]):
-            before, after = (msgspec.convert(each, ServiceSpec) for each in (service["Spec"], spec))
+            before, after = (msgspec.convert(given, ServiceSpec) for given in (service["Spec"], spec))
             yield from (*dropped_labels(before, after), *opened_ports(before, after))
     changed = {spec["Name"] for spec in steps.services} | _gone(steps)
     for site in _sites(service["Spec"] for name, service in present.items() if name in changed):
@@ -67,7 +67,7 @@ def removed_protection(client: Client, present: Mapping[str, Service], steps: De
 def _closed_paths(client: Client) -> list[Domain]:
     """Returns the swarm's closed paths: protected paths that have lost their service, and answer 403."""
     domains = client.get("/pyswarm/domains")
-    return [Domain(each["Name"], each["Path"]) for each in domains if each["State"] == "closed"]
+    return [Domain(domain["Name"], domain["Path"]) for domain in domains if domain["State"] == "closed"]
 
 
 def _gone(steps: DeploymentSteps) -> set[str]:

@@ -10,7 +10,6 @@ from pyswarm.cli.composefile.stack.support import NETWORK_OPTIONS
 from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot
 from pyswarm.cli.parsing.typed_command import typed_compose
 from pyswarm.cli.shared.errors import CliError
-from pyswarm.cli.tasks.states import is_live
 from pyswarm.common.command_lines import quoted_command
 from pyswarm.common.docker.encrypted_option import ENCRYPTED_OPTION, asks_encryption
 from pyswarm.common.errors import InvalidArgument
@@ -26,7 +25,11 @@ def changed_networks(project: Project, wanted: Iterable[Spec], networks: Iterabl
     updated.
     """
     present = {network["Name"]: network for network in networks}
-    written = {each.get("name") for each in project.model.get("networks", {}).values() if each.get("attachable")}
+    written = {
+        declared.get("name")
+        for declared in project.model.get("networks", {}).values()
+        if declared.get("attachable")
+    }
     for spec in wanted:
         if (name := spec["Name"]) not in present:
             continue
@@ -56,7 +59,7 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
         encrypted = asks_encryption(asked)
     except InvalidArgument as exc:
         raise CliError(f"network {wanted['Name']}: {exc}") from exc
-    has = {
+    matches = {
         "internal": present["Internal"] == wanted["Internal"],
         "attachable": present["Attachable"] == wanted["Attachable"],
         "ipam": subnets(present) >= subnets(wanted),
@@ -64,7 +67,7 @@ def network_differences(present: Network, wanted: Spec) -> list[str]:
         **{option: options.get(option) == asked.get(option) for option in NETWORK_OPTIONS},
         ENCRYPTED_OPTION: encrypted in (None, bool(asks_encryption(options))),
     }
-    return [key for key, is_there in has.items() if not is_there]
+    return [key for key, is_equal in matches.items() if not is_equal]
 
 
 def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str], limits: Iterable[str]) -> str:
@@ -76,15 +79,11 @@ def nothing_to_do(project: str, snapshot: ProjectSnapshot, names: Collection[str
     behind = [
         name
         for name, service in sorted(snapshot.services.items())
-        if name in names
-        and any(
-            is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
-            for task in snapshot.tasks_of(service)
-        )
+        if name in names and snapshot.outdated_tasks(service)
     ]
-    said = [*limits, *([f"an earlier update of {', '.join(behind)} is not finished"] if behind else [])]
-    return (
-        f"Nothing to change in project {project}, but {'; '.join(said)}"
-        if said
-        else f"Project {project} is up to date"
-    )
+    caveats = list(limits)
+    if behind:
+        caveats.append(f"an earlier update of {', '.join(behind)} is not finished")
+    if caveats:
+        return f"Nothing to change in project {project}, but {'; '.join(caveats)}"
+    return f"Project {project} is up to date"

@@ -20,8 +20,9 @@ def lost_host_warnings(client: Client, snapshot: ProjectSnapshot, names: Collect
         # Managers of release 0.3 have no plans for lost hosts, and the deployment has succeeded without this
         # warning.
         return []
-    return [
-        escaped(plan["Summary"])
-        for plan in plans
-        if plan["IsDown"] and any(s["Name"] in names and s["Outcome"] != "continues" for s in plan["Services"])
-    ]
+    warnings = []
+    for plan in plans:
+        affected = (service["Name"] for service in plan["Services"] if service["Outcome"] != "continues")
+        if plan["IsDown"] and any(name in names for name in affected):
+            warnings.append(escaped(plan["Summary"]))
+    return warnings

@@ -161,7 +161,9 @@ class StackDeployer:
         from pyswarm.cli.composefile.convert.stack import PREDEFINED_NETWORKS
 
         replaced = self._takeover.external if self._takeover is not None else frozenset()
-        for name in (each for each in networks if each not in replaced):
+        for name in networks:
+            if name in replaced:
+                continue
             if name in PREDEFINED_NETWORKS:
                 # Every host has one of its own.
                 continue
@@ -246,7 +248,7 @@ class StackDeployer:
                 raise failed(f"failed to update {kind} {spec['Name']}", exc) from exc
             updated: SecretOrConfig = self._client.one(f"{kind}s", found["ID"])
             if (updated.get("Pyswarm") or {}).get("ChangedSinceDeploy"):
-                warn(None, [_differs(file, updated["Spec"])])
+                warn(None, [_kept_content_warning(file, updated["Spec"])])
             number = newest_version(updated)
             if number != newest_version(found):
                 emit(f"Updating {kind} {spec['Name']} (version {number})")
@@ -333,7 +335,7 @@ def _check_domain_secrets(
     for spec in services:
         labels = spec.get("Labels") or {}
         for label, among in ((DOMAIN_CERTIFICATE_LABEL, missing), (DOMAIN_AUTH_LABEL, files)):
-            for file in (each for each in among if each.key == ("secret", labels.get(label))):
+            for file in (candidate for candidate in among if candidate.key == ("secret", labels.get(label))):
                 try:
                     _check_domain_secret(label, base64.b64decode(file.spec["Data"]), labels)
                 except InvalidArgument as exc:
@@ -352,7 +354,7 @@ def _check_domain_secret(label: str, content: bytes, labels: dict[str, str]) -> 
         read_own_certificate(content, read_labels(labels).names)
 
 
-def _differs(file: StackFile, stored: FileSpec) -> str:
+def _kept_content_warning(file: StackFile, stored: FileSpec) -> str:
     """Returns the warning for a secret or config that was updated by hand, and so keeps another content than its
     file has.
     """

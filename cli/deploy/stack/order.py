@@ -53,11 +53,10 @@ def _claims(spec: Mapping[str, Any]) -> set[str]:
     """Returns the published ports and the domains that a service occupies. A service with a domain also occupies
     the proxy's ports.
     """
-    ports = {
-        f"{port['PublishedPort']}/{port.get('Protocol') or 'tcp'}"
-        for port in (spec.get("EndpointSpec") or {}).get("Ports") or ()
-        if port.get("PublishedPort")
-    }
+    ports = set()
+    for port in (spec.get("EndpointSpec") or {}).get("Ports") or ():
+        if port.get("PublishedPort"):
+            ports.add(f"{port['PublishedPort']}/{port.get('Protocol') or 'tcp'}")
     container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
     labels = {**(container.get("Labels") or {}), **(spec.get("Labels") or {})}
     if not labels.get(DOMAIN_LABEL):

@@ -32,9 +32,9 @@ def service_request(
     The registry is asked for the image's digest as ``resolve_image``, a value of ``--resolve-image``, says.
     """
     image = image_of(spec)
-    spec = deepcopy(spec if present is None else _kept(spec, present))
+    spec = deepcopy(spec if present is None else _with_present_values(spec, present))
     unresolved: list[str] = []
-    if resolve_image == "always" or present is None or not _is_of(image, present):
+    if resolve_image == "always" or present is None or not _was_deployed_from(image, present):
         unresolved = images.put(spec["TaskTemplate"], image, auth, ask=resolve_image != "never")
     return ServiceRequest(spec, auth, resolve_image != "changed", unresolved)
 
@@ -54,20 +54,20 @@ def image_of(spec: dict[str, Any]) -> str:
     return str(spec["TaskTemplate"]["ContainerSpec"]["Image"])
 
 
-def _is_of(image: str, present: ServiceSpec) -> bool:
+def _was_deployed_from(image: str, present: ServiceSpec) -> bool:
     """Returns whether the service was last deployed from a file with exactly this image."""
     from pyswarm.cli.composefile.convert.stack import IMAGE_LABEL
 
     return bool((present.get("Labels") or {}).get(IMAGE_LABEL) == image)
 
 
-def _kept(spec: dict[str, Any], present: ServiceSpec) -> dict[str, Any]:
+def _with_present_values(spec: dict[str, Any], present: ServiceSpec) -> dict[str, Any]:
     """Returns the new ``spec`` with the ``present`` values that a stack file does not have: the number of forced
     updates and, if the image is the same, the digest and platforms that were found for it.
     """
     template, old = spec["TaskTemplate"], present["TaskTemplate"]
     kept = {**template, "ForceUpdate": old.get("ForceUpdate", 0)}
-    if _is_of(template["ContainerSpec"]["Image"], present):
+    if _was_deployed_from(template["ContainerSpec"]["Image"], present):
         kept["ContainerSpec"] = {**template["ContainerSpec"], "Image": old["ContainerSpec"]["Image"]}
         if platforms := (old.get("Placement") or {}).get("Platforms"):
             kept["Placement"] = {**(template.get("Placement") or {}), "Platforms": platforms}

@@ -30,7 +30,7 @@ class Takeover(NamedTuple):
         taken, and the external networks that are still bridges.
         """
         attached = spec["TaskTemplate"].get("Networks", [])
-        if (existing := [each for each in attached if each["Target"] not in self.external]) != attached:
+        if (existing := [network for network in attached if network["Target"] not in self.external]) != attached:
             spec = {**spec, "TaskTemplate": {**spec["TaskTemplate"], "Networks": existing}}
         given = spec.get("EndpointSpec", {}).get("Ports", [])
         free = [

@@ -36,17 +36,19 @@ def without_traefik(name: str, container_labels: Mapping[str, str]) -> str:
         is_plain = protocol == "http" and not options.get("service", "").endswith(("@internal", "@file"))
         own = list(_domains(options.get("rule", ""), port)) if is_plain else []
         domains += own
-        others += [] if own else [router]
+        if not own:
+            others.append(router)
     sentences = [f"{name} has labels for Traefik, and none runs on its networks"]
     if domains:
         suggested = [f"{DOMAIN_LABEL}={','.join(dict.fromkeys(domains))}"]
-        suggested += [f"{DOMAIN_PORT_LABEL}={min(ports.values())}"] if is_one_port else []
+        if is_one_port:
+            suggested.append(f"{DOMAIN_PORT_LABEL}={min(ports.values())}")
         sentences.append(f"To use the built-in proxy instead, add {' and '.join(suggested)} to its labels")
-    if domains and others:
-        sentences.append(f"There is no equivalent for the rule of {abridged(others)}")
-    used = {each.strip() for options in routers.values() for each in options.get("middlewares", "").split(",")}
-    if domains:
-        named = f" ({abridged(sorted(used - {''}))})" if used - {""} else ""
+        if others:
+            sentences.append(f"There is no equivalent for the rule of {abridged(others)}")
+        lists = (options.get("middlewares", "") for options in routers.values())
+        middlewares = {word.strip() for text in lists for word in text.split(",")} - {""}
+        named = f" ({abridged(sorted(middlewares))})" if middlewares else ""
         sentences.append(f"Middlewares{named} are not carried over, and may be its access control")
     return ". ".join(sentences)
 

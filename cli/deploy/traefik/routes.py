@@ -33,14 +33,16 @@ class _Projects:
         self._specs: dict[str, Any] = {
             spec["Name"]: spec for spec in (*(service["Spec"] for service in self.deployed), *wanted)
         }
-        self._names = {each["Id"]: each["Name"] for each in client.listed("networks", {"scope": ["swarm"]})}
+        networks = client.listed("networks", {"scope": ["swarm"]})
+        self._names = {network["Id"]: network["Name"] for network in networks}
         self.proxies = [spec for spec in self._specs.values() if TRAEFIK_LABEL in spec["Labels"]]
 
     def shared(self, spec: Mapping[str, Any], proxy: Mapping[str, Any] | None = None) -> set[str]:
         """Returns the names of the networks that a service has in common with the Traefik ``proxy``, or with any
         Traefik if that is None.
         """
-        of_proxies = (networks_of(each, self._specs, self._names) for each in ([proxy] if proxy else self.proxies))
+        proxies = [proxy] if proxy else self.proxies
+        of_proxies = (networks_of(traefik, self._specs, self._names) for traefik in proxies)
         return networks_of(spec, self._specs, self._names) & set().union(*of_proxies)
 
 
@@ -90,7 +92,10 @@ def connect_others(client: Client, stack: Stack) -> None:
             if service["Spec"]["Name"] not in names and not is_stopped(service):
                 _connect(client, service, projects.shared(service["Spec"]), proxy["Name"])
         if behind:
-            warn(None, list(_apart(client, proxy["Name"], [service["Spec"]["Name"] for service in behind])))
+            warn(
+                None,
+                list(_other_host_warnings(client, proxy["Name"], [service["Spec"]["Name"] for service in behind])),
+            )
 
 
 def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> None:
@@ -107,7 +112,7 @@ def _connect(client: Client, service: Service, shared: set[str], proxy: str) -> 
         raise failed(f"failed to update service {spec['Name']}", exc) from exc
 
 
-def _apart(client: Client, proxy: str, behind: list[str]) -> Iterator[str]:
+def _other_host_warnings(client: Client, proxy: str, behind: list[str]) -> Iterator[str]:
     """Yields a warning for each service ``behind`` a Traefik whose data is on another host than the data of the
     Traefik, or else of the first service that has data. Traefik sees the containers of only one host.
     """

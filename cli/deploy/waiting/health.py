@@ -252,11 +252,7 @@ class _ServiceHealth:
         live = [task for task in current if is_live(task) and not snapshot.is_lost(task)]
         completed = _completed_slots(service, snapshot)
         serving = [] if job else [task for task in live if is_running(task) and not is_paused(task)]
-        outdated = [
-            task
-            for task in snapshot.tasks_of(service)
-            if is_live(task) and task["ID"] not in snapshot.up_to_date and not snapshot.is_lost(task)
-        ]
+        outdated = snapshot.outdated_tasks(service)
         slots = ServiceSlots(
             wanted=_wanted_count(service, snapshot, completed),
             serving=[ServingTask(slot_of(task), self._running_s(task, now)) for task in serving],
@@ -290,7 +286,7 @@ class _ServiceHealth:
         ``waiting`` are the service's live, up-to-date tasks that do not serve. The line begins with ``count``.
         """
         job = is_job(mode_of(service["Spec"]))
-        if moving := next((task for task in waiting if _moves(task, job)), None):
+        if moving := next((task for task in waiting if _makes_progress(task, job)), None):
             if self._last_failed:
                 text = f"{count}, restarting after: {_error(self._last_failed)}"
                 return ServiceProgress(Phase.RESTARTING, text, self._last_failed)
@@ -359,7 +355,7 @@ def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
     return not is_wanted(task) and is_running(task) and not snapshot.is_lost(task)
 
 
-def _moves(task: Task, job: bool) -> bool:
+def _makes_progress(task: Task, job: bool) -> bool:
     """Returns whether a task that does not serve makes progress by itself, instead of being blocked. ``job`` says
     whether the task belongs to a job.
     """

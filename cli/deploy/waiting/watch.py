@@ -124,7 +124,7 @@ def wait_for(
     stack: str,
     before: ProjectSnapshot,
     names: list[str],
-    is_there: Callable[[Service, ProjectSnapshot], bool],
+    is_done: Callable[[Service, ProjectSnapshot], bool],
     *,
     quiet: bool = False,
 ) -> ProjectSnapshot:
@@ -138,7 +138,7 @@ def wait_for(
     late, shown, quiet_until_s = names, set(), time.monotonic() + _QUIET_S
     while True:
         snapshot, now = poll_snapshot(client, stack), datetime.now(UTC)
-        late = [n for n in late if n not in snapshot.services or not is_there(snapshot.services[n], snapshot)]
+        late = [n for n in late if n not in snapshot.services or not is_done(snapshot.services[n], snapshot)]
         if not late:
             return snapshot
         health.observe(snapshot, now)
@@ -146,11 +146,12 @@ def wait_for(
             fail_with(_report(client, health, failed, "failed"))
         if health.is_stuck(now) and (blocked := [name for name in health.in_phase(Phase.BLOCKED) if name in late]):
             fail_with(_report(client, health, blocked, "cannot start"))
-        for name in late if time.monotonic() > quiet_until_s and not quiet else ():
-            status = health.statuses[name]
-            if status.phase is not Phase.UP and (line := f"Waiting for {name}: {status.text}") not in shown:
-                shown.add(line)
-                note(line)
+        if time.monotonic() > quiet_until_s and not quiet:
+            for name in late:
+                status = health.statuses[name]
+                if status.phase is not Phase.UP and (line := f"Waiting for {name}: {status.text}") not in shown:
+                    shown.add(line)
+                    note(line)
         time.sleep(_SHORT_POLL_S if time.monotonic() < quiet_until_s else _POLL_S)
 
 

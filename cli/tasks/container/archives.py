@@ -72,7 +72,7 @@ class TmpfsMounts:
         type, or there is none.
         """
         paths = map(str, (PurePosixPath(path), *PurePosixPath(path).parents))
-        mount = next((each for each in paths if each in self._is_tmpfs), "")
+        mount = next((candidate for candidate in paths if candidate in self._is_tmpfs), "")
         return mount if self._is_tmpfs.get(mount) else ""
 
 
@@ -160,14 +160,20 @@ def unpack(client: Client, reply: HttpReply, path: str, *, content_only: bool, k
                 return
             # A link that an earlier copy made is replaced, even if it leads to a directory.
             replaces_link = first.issym() and os.path.islink(path)
-            is_directory = (lambda each: each != path and _here(each)) if replaces_link else _here
+            is_directory = (
+                (lambda other: other != path and _is_local_directory(other))
+                if replaces_link
+                else _is_local_directory
+            )
             target = target_of(path, is_directory, first.isdir(), content_only)
-            _extract(files, _fitting(files, target, keep_owner=keep_owner), target.folder)
+            _extract(files, _checked_entries(files, target, keep_owner=keep_owner), target.folder)
     except (tarfile.TarError, OSError) as exc:
         raise CliError(f"cannot copy to {path}: {getattr(exc, 'strerror', None) or exc}") from exc
 
 
-def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bool) -> Iterator[tarfile.TarInfo]:
+def _checked_entries(
+    files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bool
+) -> Iterator[tarfile.TarInfo]:
     """Yields the archive's entries with the names and owners that they get on this host, and removes a file that
     is in an entry's way just before.
 
@@ -181,14 +187,14 @@ def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bo
             continue
         if file.islnk():
             file.linkname = renamed(file.linkname, target).lstrip("/")
-            _inside(folder, file.linkname)
+            _resolved_inside(folder, file.linkname)
         if file.name == target.name and not file.issym():
             # As with cp, a link that the user has named is followed.
-            file.name = os.path.relpath(_inside(folder, file.name), folder)
+            file.name = os.path.relpath(_resolved_inside(folder, file.name), folder)
         parent, name = posixpath.split(posixpath.normpath(file.name))
         if name == "..":
             raise tarfile.ExtractError(f"{file.name} is outside")
-        file.name = os.path.relpath(os.path.join(_inside(folder, parent), name), folder)
+        file.name = os.path.relpath(os.path.join(_resolved_inside(folder, parent), name), folder)
         _make_room(os.path.join(folder, file.name), is_directory=file.isdir())
         if not keep_owner:
             file.uid, file.gid = os.getuid(), os.getgid()
@@ -198,7 +204,7 @@ def _fitting(files: Iterable[tarfile.TarInfo], target: Target, *, keep_owner: bo
         yield file
 
 
-def _inside(directory: str, name: str) -> str:
+def _resolved_inside(directory: str, name: str) -> str:
     """Returns the real path of ``name`` in a directory. Raises ``TarError`` if the name, or a link on the way,
     leads outside the directory.
     """
@@ -236,7 +242,7 @@ def _extract(files: tarfile.TarFile, checked: Iterable[tarfile.TarInfo], folder:
     files.extractall(folder, checked, numeric_owner=True, **trusted)  # noqa: S202 - all names were checked
 
 
-def _here(path: str) -> bool | None:
+def _is_local_directory(path: str) -> bool | None:
     """Returns whether a path on this host is a directory, or None if the path does not exist."""
     return os.path.isdir(path) if os.path.lexists(path) else None
 

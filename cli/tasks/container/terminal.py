@@ -122,7 +122,8 @@ def _signals_passed_on(host: DaemonHost, exec_id: str) -> Iterator[None]:
 
     def pass_on(number: int, _frame: Any) -> None:
         nonlocal interrupts
-        interrupts += number == signal.SIGINT
+        if number == signal.SIGINT:
+            interrupts += 1
         if interrupts == _INTERRUPTS:
             raise KeyboardInterrupt
         # A thread sends the signal, so that the output goes on meanwhile.

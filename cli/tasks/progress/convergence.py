@@ -99,8 +99,9 @@ def wait_converged(
         display.say("Operation continuing in background.")
         display.say(f"Use `{command_line('pyswarm service ps', service_id)}` to check progress.")
         return False
-    for line in () if is_unavailable else last_lines:
-        display.say(line)
+    if not is_unavailable:
+        for line in last_lines:
+            display.say(line)
     return True
 
 

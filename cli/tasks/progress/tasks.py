@@ -124,7 +124,7 @@ class ReplicatedProgress:
 
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns why some slots will never run; empty while they still may."""
-        return _given_up(_newest(seen.tasks, _slot), seen, _slot)
+        return _service_failure(_newest(seen.tasks, _slot), seen, _slot)
 
 
 class GlobalProgress:
@@ -152,7 +152,7 @@ class GlobalProgress:
 
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns why the tasks of some nodes will never run; empty while they still may."""
-        return _given_up(_newest(seen.tasks, _node), seen, _node)
+        return _service_failure(_newest(seen.tasks, _node), seen, _node)
 
 
 class ReplicatedJobProgress:
@@ -182,7 +182,7 @@ class ReplicatedJobProgress:
 
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns why the job will never be complete; empty while it still may."""
-        return _failed_job(_furthest_behind(seen.of_this_run, _slot))
+        return _job_failure(_furthest_behind(seen.of_this_run, _slot))
 
 
 class GlobalJobProgress:
@@ -213,7 +213,7 @@ class GlobalJobProgress:
     def failure(self, seen: ServiceSnapshot) -> str:
         """Returns why the job will never be complete; empty while it still may."""
         current = _furthest_behind(seen.of_this_run, _node)
-        return _failed_job({node: task for node, task in current.items() if node in self._nodes})
+        return _job_failure({node: task for node, task in current.items() if node in self._nodes})
 
 
 def _slot(task: Task) -> int:
@@ -248,7 +248,7 @@ def _ended_well(task: Task, seen: ServiceSnapshot) -> bool:
     return is_complete(task) and bool(reason_to_stay_ended(task)) and policy.get("Condition", "any") != "any"
 
 
-def _given_up(current: dict[Key, Task], seen: ServiceSnapshot, key: Callable[[Task], Key]) -> str:
+def _service_failure(current: dict[Key, Task], seen: ServiceSnapshot, key: Callable[[Task], Key]) -> str:
     """Returns the error message for a service, other than a job, whose missing tasks have all ended and are not
     restarted.
 
@@ -274,12 +274,12 @@ def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task
     chosen: dict[Key, Task] = {}
     for task in tasks:
         known = chosen.get(key(task))
-        if known is None or _standing(task) < _standing(known):
+        if known is None or _preference(task) < _preference(known):
             chosen[key(task)] = task
     return chosen
 
 
-def _standing(task: Task) -> tuple[int, int]:
+def _preference(task: Task) -> tuple[int, int]:
     return rank(task["DesiredState"]), rank(task["Status"]["State"])
 
 
@@ -295,7 +295,7 @@ def _furthest_behind(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[
     return chosen
 
 
-def _failed_job(current: dict[Key, Task]) -> str:
+def _job_failure(current: dict[Key, Task]) -> str:
     """Returns the error message for a job whose tasks have all ended, some of them with a failure; empty for any
     other job.
     """

@@ -97,5 +97,5 @@ class UpdateOutcome:
         if not failed:
             return ""
         last = max(failed, key=lambda task: (task.get("CreatedAt", ""), task["ID"]))
-        said = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
-        return f": {name_of(last)}: {one_line(said)}"
+        error = last["Status"].get("Err") or last["Status"].get("Message") or last["Status"]["State"]
+        return f": {name_of(last)}: {one_line(error)}"

@@ -24,19 +24,19 @@ KEPT_DEPLOYMENTS = 5
 
 def history_of(view: View, project: str) -> list[Deployment]:
     """Returns the project's deployments, the oldest first."""
-    found = (each for each in view.deployments.named(project) if each.spec.name == project)
-    return sorted(found, key=lambda each: each.number)
+    found = (deployment for deployment in view.deployments.named(project) if deployment.spec.name == project)
+    return sorted(found, key=lambda deployment: deployment.number)
 
 
 def histories(view: View) -> Iterator[list[Deployment]]:
     """Yields the history of each project that has one."""
-    for project in sorted({each.spec.name for each in view.deployments.values()}):
+    for project in sorted({deployment.spec.name for deployment in view.deployments.values()}):
         yield history_of(view, project)
 
 
 def last_healthy(history: Sequence[Deployment]) -> Deployment | None:
     """Returns the last healthy deployment before the present one, or None if there is none."""
-    return next((each for each in reversed(history[:-1]) if each.state is DeploymentState.HEALTHY), None)
+    return next((earlier for earlier in reversed(history[:-1]) if earlier.state is DeploymentState.HEALTHY), None)
 
 
 def is_half_done(deployment: Deployment) -> bool:
@@ -65,9 +65,11 @@ def attempts(history: Sequence[Deployment]) -> list[Deployment]:
     The list is empty if the present deployment is no rollback, or has succeeded.
     """
 
-    def is_attempt(each: Deployment) -> bool:
-        has_ended = each.state in (DeploymentState.STARTING, DeploymentState.HEALTHY) and not awaits_client(each)
-        return not has_ended and each.note.rollback_to == history[-1].note.rollback_to > 0
+    def is_attempt(deployment: Deployment) -> bool:
+        has_ended = deployment.state in (DeploymentState.STARTING, DeploymentState.HEALTHY) and not awaits_client(
+            deployment
+        )
+        return not has_ended and deployment.note.rollback_to == history[-1].note.rollback_to > 0
 
     return list(takewhile(is_attempt, reversed(history)))[::-1]
 
@@ -79,9 +81,9 @@ def rollback_target(history: Sequence[Deployment]) -> Deployment | None:
     deployment is repeated, because the last healthy deployment may be the very one that the rollback was to undo.
     """
     if attempts(history):
-        for each in history:
-            if each.number == history[-1].note.rollback_to and each.state is DeploymentState.HEALTHY:
-                return each
+        for deployment in history:
+            if deployment.number == history[-1].note.rollback_to and deployment.state is DeploymentState.HEALTHY:
+                return deployment
     return last_healthy(history)
 
 
@@ -107,35 +109,41 @@ def protected(history: Sequence[Deployment]) -> list[Deployment]:
     """Returns the deployments that are kept with their images, however old they are and however low disk space
     is.
     """
-    numbers = {each.number for each in (last_healthy(history), *history[-1:]) if each is not None}
-    if history and history[-1].state is not DeploymentState.HEALTHY:
-        numbers.add(history[-1].note.rollback_to)
-    numbers.add(awaiting_data(history))
-    return [each for each in history if each.number in numbers]
+    if not history:
+        return []
+    present = history[-1]
+    numbers = {present.number, awaiting_data(history)}
+    if (healthy := last_healthy(history)) is not None:
+        numbers.add(healthy.number)
+    if present.state is not DeploymentState.HEALTHY:
+        numbers.add(present.note.rollback_to)
+    return [deployment for deployment in history if deployment.number in numbers]
 
 
 def expired(history: Sequence[Deployment]) -> list[Deployment]:
     """Returns the deployments that are to be deleted: those that are neither among the last ``KEPT_DEPLOYMENTS``
     nor protected.
     """
-    kept = {each.number for each in protected(history)}
-    return [each for each in history[:-KEPT_DEPLOYMENTS] if each.number not in kept]
+    kept = {deployment.number for deployment in protected(history)}
+    return [deployment for deployment in history[:-KEPT_DEPLOYMENTS] if deployment.number not in kept]
 
 
 def held_backups(view: View) -> frozenset[str]:
     """Returns the ids of the backups that the deployments of all projects hold on to. A deployment's backups were
     taken when the next deployment began.
     """
-    return frozenset(backup_id for each in view.deployments.values() for backup_id in each.backups)
+    return frozenset(backup_id for deployment in view.deployments.values() for backup_id in deployment.backups)
 
 
 def recorded_specs(view: View) -> Iterator[ServiceSpec]:
     """Yields the service specs of all recorded deployments of all projects."""
-    return (spec for each in view.deployments.values() for spec in each.spec.services)
+    return (spec for deployment in view.deployments.values() for spec in deployment.spec.services)
 
 
 def protected_specs(view: View) -> Iterator[ServiceSpec]:
     """Yields the service specs of the protected deployments of all projects, whose images must stay on the
     hosts.
     """
-    return (spec for history in histories(view) for each in protected(history) for spec in each.spec.services)
+    for history in histories(view):
+        for deployment in protected(history):
+            yield from deployment.spec.services

@@ -33,18 +33,19 @@ def with_protection(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
     Protection that only ``spec`` has stays too, because a rollback never lets in more clients.
     """
-    kept = {
-        label: value
-        for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL)
-        if (value := labels_of(present).get(label, "")).strip() and labels_of(spec).get(label) != value
-    }
-    own, others = spec.task_template.container_spec.labels, present.task_template.container_spec.labels
+    kept = {}
+    for label in (*PROTECTION_LABELS, PORTS_ALLOW_LABEL):
+        value = labels_of(present).get(label, "")
+        if value.strip() and labels_of(spec).get(label) != value:
+            kept[label] = value
+    recorded_labels = spec.task_template.container_spec.labels
+    present_labels = present.task_template.container_spec.labels
     # A label goes on the container only if the present spec has it there, as a change of a container's labels
     # replaces its task.
-    inner = {label: others[label] for label in kept if label in others}
-    outer = {label: value for label, value in kept.items() if label in present.labels or label in spec.labels}
-    outer |= kept_families(present, spec)
-    return _with_container(replace(spec, labels=spec.labels | outer), labels=own | inner)
+    on_container = {label: present_labels[label] for label in kept if label in present_labels}
+    on_service = {label: value for label, value in kept.items() if label in present.labels or label in spec.labels}
+    on_service |= kept_families(present, spec)
+    return _with_container(replace(spec, labels=spec.labels | on_service), labels=recorded_labels | on_container)
 
 
 def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
@@ -55,8 +56,11 @@ def with_credentials(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     old, new = spec.task_template.container_spec, present.task_template.container_spec
     paths = {use.path for use in file_uses(old) if is_credential(use)}
     names = {use.path: use.name for use in file_uses(new) if is_credential(use) and use.path in paths}
-    uses = zip(old.secrets, file_uses(old), strict=False)
-    return _with_container(spec, secrets=tuple(replace(r, secret_name=names.get(u.path, u.name)) for r, u in uses))
+    secrets = tuple(
+        replace(reference, secret_name=names.get(use.path, use.name))
+        for reference, use in zip(old.secrets, file_uses(old), strict=False)
+    )
+    return _with_container(spec, secrets=secrets)
 
 
 def with_port_host(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
@@ -79,30 +83,32 @@ def with_data(spec: ServiceSpec, present: ServiceSpec, *, goes_back: bool) -> Se
     old, new = data_mounts(spec), data_mounts(present)
     mounts: list[Mount] = []
     for mount in spec.task_template.container_spec.mounts:
-        same = [each for each in new if _source(each) == _source(mount)]
+        same = [other for other in new if _source(other) == _source(mount)]
         if mount in old and same:
             mounts.append(replace(mount, volume_options=same[0].volume_options))
         elif mount not in old or goes_back:
             mounts.append(mount)
     if not goes_back:
-        added = [each for each in new if _source(each) not in set(map(_source, old))]
-        mounts = [each for each in mounts if all(each.target != one.target for one in added)] + added
+        added = [mount for mount in new if _source(mount) not in set(map(_source, old))]
+        added_targets = {mount.target for mount in added}
+        mounts = [mount for mount in mounts if mount.target not in added_targets] + added
     in_order = present.task_template.container_spec.mounts
     spec = _with_container(spec, mounts=in_order if _by_target(mounts) == _by_target(in_order) else tuple(mounts))
     is_same = set(map(_source, data_mounts(spec))) == set(map(_source, new))
-    return _with_place(spec, present) if is_same else spec
+    return _with_placement(spec, present) if is_same else spec
 
 
 def data_mounts(spec: ServiceSpec) -> list[Mount]:
     """Returns the mounts that hold the service's data: named volumes, and writable bind mounts of paths that are
     not the system's.
     """
-    return [
-        mount
-        for mount in spec.task_template.container_spec.mounts
-        if (mount.type == "volume" and mount.source)
-        or (mount.type == "bind" and not mount.read_only and not why_left_out(normalized(mount.source)))
-    ]
+    return [mount for mount in spec.task_template.container_spec.mounts if _holds_data(mount)]
+
+
+def _holds_data(mount: Mount) -> bool:
+    if mount.type == "volume":
+        return bool(mount.source)
+    return mount.type == "bind" and not mount.read_only and not why_left_out(normalized(mount.source))
 
 
 def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
@@ -116,7 +122,7 @@ def kept_mounts(recorded: ServiceSpec, wanted: ServiceSpec) -> Iterator[str]:
             yield f"{wanted.name} keeps {kept} at {path}, where it had {former}: --data or 'up' changes that"
 
 
-def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+def _with_placement(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     """Returns ``spec`` with the host constraint, the labels and the volume placement of ``present``, which say
     where the data is now and that it is to be kept.
     """
@@ -124,18 +130,26 @@ def _with_place(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
     if (former := spec.labels.get(HOST_LABEL)) != pin:
         constraints = [text for text in placement.constraints if text not in (former, pin)]
         placement = replace(placement, constraints=(*constraints, *filter(None, [pin])))
-    inner = (each.task_template.container_spec.labels for each in (spec, present))
+    container_labels = _with_labels_from(
+        spec.task_template.container_spec.labels,
+        present.task_template.container_spec.labels,
+        names=[IMAGE_VOLUMES_LABEL],
+    )
     return replace(
         _with_container(
             replace(spec, task_template=replace(spec.task_template, placement=placement)),
-            labels=_taken(*inner, names=[IMAGE_VOLUMES_LABEL]),
+            labels=container_labels,
         ),
-        labels=_taken(spec.labels, present.labels, names=[HOST_LABEL, PATHS_LABEL, IMAGE_VOLUMES_LABEL]),
+        labels=_with_labels_from(
+            spec.labels, present.labels, names=[HOST_LABEL, PATHS_LABEL, IMAGE_VOLUMES_LABEL]
+        ),
         pyswarm=replace(spec.pyswarm, volume_placement=present.pyswarm.volume_placement),
     )
 
 
-def _taken(labels: Mapping[str, str], present: Mapping[str, str], *, names: list[str]) -> dict[str, str]:
+def _with_labels_from(
+    labels: Mapping[str, str], present: Mapping[str, str], *, names: list[str]
+) -> dict[str, str]:
     """Returns ``labels`` with the labels ``names`` as ``present`` has them. Such a label is dropped if ``present``
     lacks it.
     """

@@ -35,7 +35,9 @@ class DeploymentLoop(StoreLoop):
     async def tick(self) -> None:
         if self._due_s is not None and self.clock.monotonic() >= self._due_s:
             present = (history[-1] for history in histories(self.store.view))
-            watched = [each.id for each in present if is_open(each) and not awaits_client(each)]
+            watched = [
+                deployment.id for deployment in present if is_open(deployment) and not awaits_client(deployment)
+            ]
             self._due_s = self.clock.monotonic() + INTERVAL_S if watched else None
             await self.store.update_each(watched, _judge, reason="health of deployments")
         if self._due_s is not None:

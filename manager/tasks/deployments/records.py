@@ -34,13 +34,15 @@ def begin(tx: Transaction, now: DeploymentSnapshot, new: Deployment, backups: Se
         tx.create(_numbered(Deployment(id="", spec=now.spec, state=DeploymentState.STARTING, note=note), 1))
         history = history_of(tx.view, project)
     if history:
-        left = history[-1]
-        is_repeated = left.note.rollback_to == new.note.rollback_to > 0
-        state = left.state if is_repeated else state_of(tx.view, left, tx.now, CLIENT_STABLE_S)
-        stopped = tuple(name for name in left.spec.stopped if name in now.spec.stopped or not now.spec.services)
-        spec = replace(left.spec, files=_with_rotated(tx.view, left, now), stopped=stopped)
-        tx.update(replace(left, spec=spec, state=state, backups=tuple(backups)))
-    _delete(tx, (each for each in expired(history) if each.number != new.note.rollback_to))
+        previous = history[-1]
+        is_repeated = previous.note.rollback_to == new.note.rollback_to > 0
+        state = previous.state if is_repeated else state_of(tx.view, previous, tx.now, CLIENT_STABLE_S)
+        stopped = tuple(
+            name for name in previous.spec.stopped if name in now.spec.stopped or not now.spec.services
+        )
+        spec = replace(previous.spec, files=_with_rotated(tx.view, previous, now), stopped=stopped)
+        tx.update(replace(previous, spec=spec, state=state, backups=tuple(backups)))
+    _delete(tx, (old for old in expired(history) if old.number != new.note.rollback_to))
     tx.create(_numbered(replace(new, spec=DeploymentSpec(name=project)), history[-1].number + 1 if history else 1))
 
 
@@ -51,20 +53,22 @@ def record(tx: Transaction, now: DeploymentSnapshot, state: DeploymentState) -> 
     previous deployment becomes the present one again.
     """
     *earlier, present = history_of(tx.view, now.spec.name)
+    previous = earlier[-1] if earlier else None
+    is_same = not now.spec.services
     # An 'up' must not complete a rollback that has changed nothing.
-    others = (
-        e for e in earlier[-1:] if e not in attempts(earlier) or e.note.rollback_to == present.note.rollback_to
-    )
-    is_same = not now.spec.services or any(each.spec == now.spec for each in others)
+    if previous is not None and (
+        previous not in attempts(earlier) or previous.note.rollback_to == present.note.rollback_to
+    ):
+        is_same = is_same or previous.spec == now.spec
     if not is_same or present.note.data_changes or present.note.with_data:
         tx.update(replace(present, spec=now.spec, state=state))
     else:
         tx.delete(present)
-        for each in earlier[-1:]:
-            is_new_try = each.state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING
+        if previous is not None:
+            is_retry = previous.state is not DeploymentState.HEALTHY and state is DeploymentState.STARTING
             # The backups were taken for a next deployment, which does not exist after all.
-            going_on = replace(each, backups=())
-            tx.update(replace(going_on, state=state, token=present.token) if is_new_try else going_on)
+            resumed = replace(previous, backups=())
+            tx.update(replace(resumed, state=state, token=present.token) if is_retry else resumed)
     _delete(tx, expired(history_of(tx.view, now.spec.name)))
 
 
@@ -74,30 +78,33 @@ def judge(tx: Transaction, project: str, *, is_up: bool) -> None:
     The client may have selected only some services, so all services are checked before the deployment counts as
     healthy.
     """
-    for present in history_of(tx.view, project)[-1:]:
-        if is_up:
-            tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0), token=""))
-        elif present.state is DeploymentState.STARTING:
-            tx.update(replace(present, state=DeploymentState.FAILED))
+    history = history_of(tx.view, project)
+    if not history:
+        return
+    present = history[-1]
+    if is_up:
+        tx.update(replace(present, state=state_of(tx.view, present, tx.now, 0.0), token=""))
+    elif present.state is DeploymentState.STARTING:
+        tx.update(replace(present, state=DeploymentState.FAILED))
 
 
 def unused_files(view: View, project: str) -> list[str]:
     """Returns the ids of the stored copies of the project's secrets and configs that none of its deployments
     uses.
     """
-    used = {file_id for each in history_of(view, project) for file_id in each.spec.files}
+    used = {file_id for deployment in history_of(view, project) for file_id in deployment.spec.files}
     return [file.id for file in view.deployment_files.values() if file.project == project and file.id not in used]
 
 
-def _with_rotated(view: View, left: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:
+def _with_rotated(view: View, previous: Deployment, now: DeploymentSnapshot) -> tuple[str, ...]:
     """Returns the file ids of the deployment that is being replaced, with the present version of each of its
     credentials.
 
     The data in the deployment's backup needs the passwords that are in use by now.
     """
-    credentials = credentials_of(left.spec.services)
+    credentials = credentials_of(previous.spec.services)
     rotated = {name_of(file): file.id for file in now.files if name_of(file) in credentials}
-    files = filter(None, map(view.deployment_files.get, left.spec.files))
+    files = filter(None, map(view.deployment_files.get, previous.spec.files))
     return tuple(sorted(rotated.get(name_of(file), file.id) for file in files))
 
 
@@ -107,5 +114,5 @@ def _numbered(deployment: Deployment, number: int) -> Deployment:
 
 
 def _delete(tx: Transaction, deployments: Iterable[Deployment]) -> None:
-    for each in deployments:
-        tx.delete(each)
+    for deployment in deployments:
+        tx.delete(deployment)

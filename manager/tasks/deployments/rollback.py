@@ -51,25 +51,22 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
     if with_data and not number:
         number = awaiting_data(history)
     target = find_target(history, project, number)
-    later = [each for each in history if each.number > target.number]
+    later = [deployment for deployment in history if deployment.number > target.number]
     present = services_of(view, project)
-    now = {name: as_recorded(view, service.spec) for name, service in present.items()}
-    added = [now[name] for name in sorted(now.keys() - {spec.name for spec in target.spec.services})]
-    wanted = [_wanted(spec, now.get(spec.name), added, with_data=with_data) for spec in target.spec.services]
-    _require_free(view, [spec.name for spec in wanted if spec.name not in now], () if with_data else later)
-    copies = {name_of(file): file for file in filter(None, map(view.deployment_files.get, target.spec.files))}
-    staying = domain_secrets([*wanted, *now.values()]) | (set() if with_data else credentials_of(wanted))
-    used = files_of(wanted)
-    files, rotated = _file_steps(view, {name: copies[name] for name in sorted(used & copies.keys())}, staying)
-    returning = {name: copy for name, copy in copies.items() if name not in staying}
-    steps = [step for spec in wanted if (step := _service_step(view, spec, present.get(spec.name), returning))]
-    taken = {claim for step in steps for claim in _claims(step.wanted) - _claims(step.present)}
-    rotated |= {name for _, name in credentials_of(target.spec.services) - credentials_of(wanted)}
-    notes = [
-        *(f"secret {name} was rotated, and keeps its present content" for name in sorted(rotated)),
-        *(line for pair in zip(target.spec.services, wanted, strict=True) for line in kept.kept_mounts(*pair)),
-        *(() if with_data else _data_changes(later)),
+    present_specs = {name: as_recorded(view, service.spec) for name, service in present.items()}
+    added_names = present_specs.keys() - {spec.name for spec in target.spec.services}
+    added = [present_specs[name] for name in sorted(added_names)]
+    wanted = [
+        _wanted_spec(spec, present_specs.get(spec.name), added, with_data=with_data)
+        for spec in target.spec.services
     ]
+    created = [spec.name for spec in wanted if spec.name not in present]
+    _require_free(view, created, () if with_data else later)
+    files, steps, rotated = _steps(view, target, wanted, present, with_data=with_data)
+    taken = {claim for step in steps for claim in _claims(step.wanted) - _claims(step.present)}
+    notes = list(_notes(target, wanted, rotated))
+    if not with_data:
+        notes += _data_changes(later)
     running = [spec.name for spec in wanted if spec.name not in target.spec.stopped]
     return RollbackPlan(
         number=target.number,
@@ -77,7 +74,7 @@ def plan_rollback(view: View, project: str, number: int, *, with_data: bool) -> 
         backups=target.backups,
         networks=tuple(spec for spec in target.spec.networks if view.networks.by_name(spec.name) is None),
         files=tuple(files),
-        services=tuple(sorted(steps, key=_order)),
+        services=tuple(sorted(steps, key=_sort_key)),
         removed_first=tuple(spec.name for spec in added if _claims(spec) & taken),
         removed_last=tuple(spec.name for spec in added if not _claims(spec) & taken),
         running=tuple(running),
@@ -101,8 +98,8 @@ def to_store(view: View, step: ServiceStep) -> ServiceSpec:
     spec, container = step.wanted, step.wanted.task_template.container_spec
     container = replace(
         container,
-        secrets=tuple(replace(each, secret_id=file_id("secret", each.secret_name)) for each in container.secrets),
-        configs=tuple(replace(each, config_id=file_id("config", each.config_name)) for each in container.configs),
+        secrets=tuple(replace(ref, secret_id=file_id("secret", ref.secret_name)) for ref in container.secrets),
+        configs=tuple(replace(ref, config_id=file_id("config", ref.config_name)) for ref in container.configs),
     )
     spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
     if step.is_created or (service := view.services.by_name(spec.name)) is None:
@@ -122,18 +119,52 @@ def find_target(history: Sequence[Deployment], project: str, number: int) -> Dep
     """
     if not history:
         raise NotFound(f"project {project} has no history: it begins with the next 'compose up' that changes it")
-    listed = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
-    found = next((each for each in history if each.number == number), None) if number else rollback_target(history)
+    hint = f"{quoted_command('pyswarm compose', option('-p', project), 'history')} lists the deployments"
+    if number:
+        found = next((deployment for deployment in history if deployment.number == number), None)
+    else:
+        found = rollback_target(history)
     if found is None and number:
-        raise NotFound(f"project {project} has no deployment {number}: {listed}")
+        raise NotFound(f"project {project} has no deployment {number}: {hint}")
     if found is None:
-        raise FailedPrecondition(f"no earlier deployment of {project} was healthy, so give a number: {listed}")
+        raise FailedPrecondition(f"no earlier deployment of {project} was healthy, so give a number: {hint}")
     if not found.spec.services:
-        raise FailedPrecondition(f"deployment {found.number} was interrupted before it was recorded: {listed}")
+        raise FailedPrecondition(f"deployment {found.number} was interrupted before it was recorded: {hint}")
     return found
 
 
-def _wanted(
+def _steps(
+    view: View,
+    target: Deployment,
+    wanted: Sequence[ServiceSpec],
+    present: Mapping[str, Service],
+    *,
+    with_data: bool,
+) -> tuple[list[FileStep], list[ServiceStep], set[str]]:
+    """Returns the steps for the files and for the services that lead from ``present`` to the ``wanted`` specs, and
+    the names of the secrets that keep another content than they had in ``target``."""
+    copies = {name_of(file): file for file in filter(None, map(view.deployment_files.get, target.spec.files))}
+    staying = domain_secrets([*wanted, *(service.spec for service in present.values())])
+    if not with_data:
+        staying |= credentials_of(wanted)
+    used = files_of(wanted)
+    files, rotated = _file_steps(view, {name: copies[name] for name in sorted(used & copies.keys())}, staying)
+    returning = {name: copy for name, copy in copies.items() if name not in staying}
+    steps = [step for spec in wanted if (step := _service_step(view, spec, present.get(spec.name), returning))]
+    return files, steps, rotated
+
+
+def _notes(target: Deployment, wanted: Sequence[ServiceSpec], rotated: set[str]) -> Iterator[str]:
+    """Yields a note for each secret and mount that does not return to what ``target`` has recorded. ``rotated``
+    are the names of the secrets that keep a newer content."""
+    replaced = {name for _, name in credentials_of(target.spec.services) - credentials_of(wanted)}
+    for name in sorted(rotated | replaced):
+        yield f"secret {name} was rotated, and keeps its present content"
+    for recorded, spec in zip(target.spec.services, wanted, strict=True):
+        yield from kept.kept_mounts(recorded, spec)
+
+
+def _wanted_spec(
     spec: ServiceSpec, present: ServiceSpec | None, added: Sequence[ServiceSpec], *, with_data: bool
 ) -> ServiceSpec:
     """Returns the spec that a service gets in the rollback: the recorded ``spec``, with what must stay of
@@ -144,7 +175,7 @@ def _wanted(
     """
     # A renamed service has its predecessor's domains and ports.
     for other in added:
-        if _entrances(other) & _entrances(spec):
+        if _domains_and_ports(other) & _domains_and_ports(spec):
             spec = kept.with_protection(spec, other)
     if present is None:
         return spec
@@ -160,9 +191,10 @@ def _require_free(view: View, created: Sequence[str], later: Sequence[Deployment
     for name in created:
         if view.services.by_name(name) is not None:
             raise FailedPrecondition(f"the service {name} exists outside the project: remove it first")
-        for each in (each for each in later if name in each.note.renamed):
+        renaming = next((deployment for deployment in later if name in deployment.note.renamed), None)
+        if renaming is not None:
             raise FailedPrecondition(
-                f"{name} would start without its data, which deployment {each.number} gave to a service of "
+                f"{name} would start without its data, which deployment {renaming.number} gave to a service of "
                 "another name: run 'pyswarm compose up --keep-data' with the earlier files"
             )
 
@@ -200,12 +232,12 @@ def _service_step(
     if service is None:
         return ServiceStep(wanted=spec)
     present = as_recorded(view, service.spec)
-    reasons = [
-        f"earlier content of {use.kind} {use.name}"
-        for use in file_uses(service.spec.task_template.container_spec)
-        if (copy := returning.get((use.kind, use.name))) and (file := file_content(view, use.kind, use.id))
-        if not has_same_content(file.spec, copy.content)
-    ]
+    reasons = []
+    for use in file_uses(service.spec.task_template.container_spec):
+        copy = returning.get((use.kind, use.name))
+        file = file_content(view, use.kind, use.id) if copy else None
+        if copy and file and not has_same_content(file.spec, copy.content):
+            reasons.append(f"earlier content of {use.kind} {use.name}")
     if is_halted(service):
         reasons.append("its paused update ends")
     if spec.mode.is_job and present.mode.is_job and not has_completed(view, service):
@@ -219,13 +251,17 @@ def _data_changes(later: Sequence[Deployment]) -> Iterator[str]:
     """Yields a note for each change that the ``later`` deployments have made to the data, unless a rollback of the
     data has undone it.
     """
-    left: list[Deployment] = []
-    for each in later:
-        left = [one for one in left if not each.note.with_data or one.number <= each.note.rollback_to] + [each]
-    return (f"{text} (deployment {each.number})" for each in left for text in each.note.data_changes)
+    in_effect: list[Deployment] = []
+    for deployment in later:
+        if deployment.note.with_data:
+            in_effect = [earlier for earlier in in_effect if earlier.number <= deployment.note.rollback_to]
+        in_effect.append(deployment)
+    for deployment in in_effect:
+        for text in deployment.note.data_changes:
+            yield f"{text} (deployment {deployment.number})"
 
 
-def _order(step: ServiceStep) -> tuple[bool, bool]:
+def _sort_key(step: ServiceStep) -> tuple[bool, bool]:
     """Returns the sort key of a step: jobs come first, and then the services that give up a port, a domain, a
     volume or a dependency.
 
@@ -233,13 +269,12 @@ def _order(step: ServiceStep) -> tuple[bool, bool]:
     other service has given it up.
     """
     before = step.present or step.wanted
-    gives_up = _claims(before) - _claims(step.wanted) or {*before.pyswarm.depends_on} - {
-        *step.wanted.pyswarm.depends_on
-    }
-    return not step.wanted.mode.is_job, not gives_up
+    released = _claims(before) - _claims(step.wanted)
+    dropped_dependencies = set(before.pyswarm.depends_on) - set(step.wanted.pyswarm.depends_on)
+    return not step.wanted.mode.is_job, not (released or dropped_dependencies)
 
 
-def _entrances(spec: ServiceSpec) -> set[str]:
+def _domains_and_ports(spec: ServiceSpec) -> set[str]:
     """Returns the service's domains and published ports."""
     ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
     published = (f"{port.published_port}/{port.protocol}" for port in ports if port.published_port)
@@ -253,4 +288,8 @@ def _claims(spec: ServiceSpec | None) -> set[str]:
     if spec is None:
         return set()
     written = (mount.source for mount in kept.data_mounts(spec) if not mount.read_only)
-    return {*_entrances(spec), *written, *(f"{port}/tcp" for port in PROXY_PORTS if read_spec(spec).domains)}
+    return {
+        *_domains_and_ports(spec),
+        *written,
+        *(f"{port}/tcp" for port in PROXY_PORTS if read_spec(spec).domains),
+    }

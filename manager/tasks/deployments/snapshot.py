@@ -38,12 +38,12 @@ def services_of(view: View, project: str) -> dict[str, Service]:
     """Returns the services that ``compose up`` has made for the project, by name. The jobs of ``compose run`` are
     left out.
     """
-    return {
-        service.spec.name: service
-        for service in view.services.values()
-        if (labels := service.spec.labels).get(STACK_LABEL) == project
-        if PROJECT_LABEL in labels and ONE_OFF_LABEL not in labels
-    }
+    services = {}
+    for service in view.services.values():
+        labels = service.spec.labels
+        if labels.get(STACK_LABEL) == project and PROJECT_LABEL in labels and ONE_OFF_LABEL not in labels:
+            services[service.spec.name] = service
+    return services
 
 
 def take_snapshot(view: View, project: str, only: Container[str] | None = None) -> DeploymentSnapshot:
@@ -52,8 +52,10 @@ def take_snapshot(view: View, project: str, only: Container[str] | None = None) 
 
     External networks, secrets and configs are left out, as they do not belong to the project.
     """
-    services = [each for name, each in sorted(services_of(view, project).items()) if only is None or name in only]
-    targets = {each.target for service in services for each in service.spec.task_template.networks}
+    services = [
+        service for name, service in sorted(services_of(view, project).items()) if only is None or name in only
+    ]
+    targets = {attached.target for service in services for attached in service.spec.task_template.networks}
     networks = (network for network in map(view.networks.get, targets) if network is not None)
     owned = (file for file in _used_files(view, services) if stack_of(file, view) == project)
     # A job keeps the version of its last run.
@@ -74,16 +76,16 @@ def as_recorded(view: View, spec: ServiceSpec) -> ServiceSpec:
     of forced updates and the mark of a rebuilt image.
     """
     template, container = spec.task_template, spec.task_template.container_spec
-    networks = tuple(
-        each if (network := view.networks.get(each.target)) is None else replace(each, target=network.spec.name)
-        for each in template.networks
-    )
+    networks = []
+    for attached in template.networks:
+        network = view.networks.get(attached.target)
+        networks.append(attached if network is None else replace(attached, target=network.spec.name))
     container = replace(
         container,
-        secrets=tuple(replace(each, secret_id="") for each in container.secrets),
-        configs=tuple(replace(each, config_id="") for each in container.configs),
+        secrets=tuple(replace(reference, secret_id="") for reference in container.secrets),
+        configs=tuple(replace(reference, config_id="") for reference in container.configs),
     )
-    template = replace(template, container_spec=container, networks=networks, force_update=0)
+    template = replace(template, container_spec=container, networks=tuple(networks), force_update=0)
     return replace(spec, task_template=template, pyswarm=replace(spec.pyswarm, image_rebuilt=False))
 
 

@@ -64,6 +64,6 @@ def _tasks(client: Client, key: str, index: int | None, *, one_offs: bool, is_so
             raise
     if one_offs and not index:
         found = targets(client, [key], one_offs=True)
-        jobs = [each for each in found.services if each["ID"] != tasks[0]["ServiceID"]]
+        jobs = [job for job in found.services if job["ID"] != tasks[0]["ServiceID"]]
         tasks += [task for job in jobs for task in found.snapshot.running(job)]
     return [RunningTask.of(task) for task in tasks]

@@ -20,18 +20,18 @@ _ALL_ADDRESSES = "0.0.0.0"  # noqa: S104 - only printed
 def port(client: Client, service: str, private: int, index: int | None, protocol: str) -> None:
     """Print the address at which a port is published. 0.0.0.0 stands for all addresses of all nodes."""
     snapshot, (task, *_) = new_tasks(client, service, index)
-    found = next(each for each in snapshot.services.values() if each["ID"] == task["ServiceID"])
+    found = next(deployed for deployed in snapshot.services.values() if deployed["ID"] == task["ServiceID"])
     node = snapshot.nodes[task["NodeID"]]["Status"].get("Addr") or snapshot.hostname(task)
     # The engine's choice of a host's port is reported only once the task is healthy.
     ports = [*task["Status"].get("PortStatus", {}).get("Ports", ()), *found["Endpoint"].get("Ports", ())]
-    for each in ports:
-        if (each["TargetPort"], each["Protocol"]) == (private, protocol.lower()) and each.get("PublishedPort"):
-            address = each.get("HostIP", "") if each["PublishMode"] == "host" else _ALL_ADDRESSES
-            if each["PublishMode"] == "host" and address in ("", _ALL_ADDRESSES):
+    for entry in ports:
+        if (entry["TargetPort"], entry["Protocol"]) == (private, protocol.lower()) and entry.get("PublishedPort"):
+            address = entry.get("HostIP", "") if entry["PublishMode"] == "host" else _ALL_ADDRESSES
+            if entry["PublishMode"] == "host" and address in ("", _ALL_ADDRESSES):
                 address = node
-            emit_lines([f"{address}:{each['PublishedPort']}"])
+            emit_lines([f"{address}:{entry['PublishedPort']}"])
             return
-    published = ", ".join(dict.fromkeys(f"{each['TargetPort']}/{each['Protocol']}" for each in ports))
+    published = ", ".join(dict.fromkeys(f"{entry['TargetPort']}/{entry['Protocol']}" for entry in ports))
     raise CliError(
         f"no port {private}/{protocol} for container {snapshot.name(task)}: {published or 'it has none'}"
     )

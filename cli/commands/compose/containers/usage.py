@@ -1,16 +1,21 @@
 """``pyswarm compose top`` and ``stats``."""
 
+from typing import TYPE_CHECKING
+
 import click
 
 from pyswarm.cli.api.client import Client
 from pyswarm.cli.commands.compose.targets import services_argument, targets
 from pyswarm.cli.commands.service.stats import COLUMNS, follow_stats
 from pyswarm.cli.commands.service.top import processes
-from pyswarm.cli.deploy.current.snapshot import poll_snapshot
+from pyswarm.cli.deploy.current.snapshot import ProjectSnapshot, poll_snapshot
 from pyswarm.cli.parsing.base import command, pass_client
 from pyswarm.cli.shared.output import Row, emit, fail_with, list_rows, table, truncated_id
 from pyswarm.cli.tasks.running import RunningTask
 from pyswarm.cli.tasks.states import exit_code_of
+
+if TYPE_CHECKING:
+    from pyswarm.cli.api.types.objects import Service
 
 _COLUMNS = {"ID": "CONTAINER ID", **COLUMNS, "Name": "NAME"}
 _DEFAULT = [name for name in _COLUMNS if name not in ("Container", "Node")]
@@ -60,17 +65,27 @@ def stats(
 
     def running() -> list[RunningTask]:
         now = poll_snapshot(client, found.project)
-        services = [each for name, each in now.services.items() if not service or name in found.names]
-        ended[:] = [
-            {"ID": RunningTask.of(task).container, "Name": now.name(task), "Node": now.hostname(task), **_NO_USAGE}
-            for each in services
-            for task in now.latest(each)
-            if every and exit_code_of(task) is not None
-        ]
-        return [RunningTask.of(task) for each in services for task in now.running(each)]
+        selected = [deployed for name, deployed in now.services.items() if not service or name in found.names]
+        if every:
+            ended[:] = [row for deployed in selected for row in _ended_rows(now, deployed)]
+        return [RunningTask.of(task) for deployed in selected for task in now.running(deployed)]
 
     def show(rows: list[Row]) -> None:
         shown = [{**row, "ID": truncated_id(row["ID"], no_trunc), "Container": row["ID"]} for row in rows + ended]
         list_rows(shown, _COLUMNS, form, _DEFAULT)
 
     follow_stats(client, running, show, no_stream=no_stream)
+
+
+def _ended_rows(snapshot: ProjectSnapshot, service: "Service") -> list[Row]:
+    """Returns a row without any usage for each of the service's latest tasks whose container has exited."""
+    exited = (task for task in snapshot.latest(service) if exit_code_of(task) is not None)
+    return [
+        {
+            "ID": RunningTask.of(task).container,
+            "Name": snapshot.name(task),
+            "Node": snapshot.hostname(task),
+            **_NO_USAGE,
+        }
+        for task in exited
+    ]

@@ -40,7 +40,7 @@ def pull(
 
     project = moved_project(client, current_project(services))
     deployed = {service["Spec"]["Name"]: service for service in listed(client, "services", project.name)}
-    built = {with_tag(project.image_of(key)) for key, each in project.all_services.items() if "build" in each}
+    built = {with_tag(project.image_of(key)) for key, given in project.all_services.items() if "build" in given}
     say = (lambda _line: None) if quiet else note
     found: dict[str, str] = {}
     errors: dict[str, str] = {}
@@ -49,7 +49,7 @@ def pull(
         present = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] if service is not None else ""
         is_deployed = present.partition("@")[0] == image
         rule = policy or project.model["services"][key].get("pull_policy", "")
-        if why := _skipped(image, rule, is_built=image in built, is_deployed=is_deployed):
+        if why := _skip_reason(image, rule, is_built=image in built, is_deployed=is_deployed):
             say(f" Image {image} Skipped {why}")
             continue
         if image not in found and image not in errors:
@@ -73,7 +73,7 @@ def pull(
         fail_with([f"Error: {error}" for error in errors.values()])
 
 
-def _skipped(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str:
+def _skip_reason(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str:
     """Returns why an image is not pulled, in Docker Compose's words; empty if it is pulled. ``rule`` is the pull
     policy.
     """
@@ -84,5 +84,5 @@ def _skipped(image: str, rule: str, *, is_built: bool, is_deployed: bool) -> str
     if rule == "never":
         return "Pull policy is never"
     # As with Compose, "latest" always counts as missing.
-    is_there = rule in ("missing", "if_not_present") and is_deployed and not image.endswith(":latest")
-    return "Image is already present" if is_there else ""
+    is_present = rule in ("missing", "if_not_present") and is_deployed and not image.endswith(":latest")
+    return "Image is already present" if is_present else ""

@@ -39,7 +39,11 @@ if TYPE_CHECKING:
 def rm(client: Client, services: tuple[str, ...], force: bool, stop: bool, volumes: bool) -> None:
     """Remove services that were stopped or have exited. Named volumes stay."""
     found = targets(client, services)
-    anonymous = {name: tuple(_anonymous(found, found.snapshot.services[name])) for name in found.names if volumes}
+    anonymous = {
+        name: tuple(_anonymous_volume_prefixes(found, found.snapshot.services[name]))
+        for name in found.names
+        if volumes
+    }
     if any(anonymous.values()) and swarm_if_admin(client) is None:
         raise CliError("only an admin can remove volumes: run 'compose rm' without --volumes")
     snapshot = found.snapshot
@@ -79,7 +83,7 @@ def _is_confirmed(client: Client, question: str) -> bool:
     return answer.strip().lower() in ("y", "yes")
 
 
-def _anonymous(found: SelectedServices, service: Service) -> Iterator[str]:
+def _anonymous_volume_prefixes(found: SelectedServices, service: Service) -> Iterator[str]:
     """Yields the prefixes of the names of a service's anonymous volumes, which the files or the image declare
     without a name.
     """

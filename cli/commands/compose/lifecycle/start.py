@@ -84,22 +84,30 @@ def restart(client: Client, services: tuple[str, ...], no_deps: bool, timeout: i
         if timeout is not None:
             stop_services(client, found.project, before, group, timeout)
         for name in group:
-            service = before.services[name]
-            # Starting a job would only continue its run. A scheduled one is to wait for its time.
-            is_down = (timeout is not None or is_stopped(service)) and not is_job(mode_of(service["Spec"]))
-            if is_down or is_scheduled(service):
-                request(client, service, "start")
-            else:
-                _force_update(client, service)
+            _restart(client, before.services[name], was_just_stopped=timeout is not None)
         _wait_until_started(client, found, group, old)
-        awaited = {
-            other
-            for name in names
-            for other, condition in dependencies_of(before.services[name]).items()
-            if other in group and condition != "started"
-        }
-        if awaited:
-            wait_for(client, found.project, before, sorted(awaited), _is_ready)
+        if awaited := _awaited_in(group, names, before):
+            wait_for(client, found.project, before, awaited, _is_ready)
+
+
+def _restart(client: Client, service: Service, *, was_just_stopped: bool) -> None:
+    """Starts a stopped service or a scheduled job, and replaces the tasks of any other service or job."""
+    # Starting a job would only continue its run. A scheduled job is to wait for its time.
+    is_down = (was_just_stopped or is_stopped(service)) and not is_job(mode_of(service["Spec"]))
+    if is_down or is_scheduled(service):
+        request(client, service, "start")
+    else:
+        _force_update(client, service)
+
+
+def _awaited_in(group: list[str], names: Collection[str], snapshot: ProjectSnapshot) -> list[str]:
+    """Returns the services of ``group`` that one of the services ``names`` needs to be healthy or completed."""
+    awaited = set()
+    for name in names:
+        for dependency, condition in dependencies_of(snapshot.services[name]).items():
+            if dependency in group and condition != "started":
+                awaited.add(dependency)
+    return sorted(awaited)
 
 
 def _has_exited(snapshot: ProjectSnapshot, name: str) -> bool:
@@ -166,9 +174,11 @@ def _wait_until_started(client: Client, found: SelectedServices, names: list[str
         if is_scheduled(service):
             return True
         tasks = _started(service, snapshot, old)
-        # The tasks of a job may run one after the other.
-        needed = min(wanted_count(service, snapshot), 1) if is_job(mode_of(service["Spec"])) else None
-        if len(set(map(slot_of, tasks))) < (wanted_count(service, snapshot) if needed is None else needed):
+        needed = wanted_count(service, snapshot)
+        if is_job(mode_of(service["Spec"])):
+            # The tasks of a job may run one after the other.
+            needed = min(needed, 1)
+        if len(set(map(slot_of, tasks))) < needed:
             return False
         progress(snapshot, tasks, "Started")
         return True

@@ -53,13 +53,12 @@ def kill(client: Client, services: tuple[str, ...], remove_orphans: bool, name: 
     orphans = remove_orphans or os.environ.get("COMPOSE_REMOVE_ORPHANS", "").lower() in ("1", "true")
     found = targets(client, services, orphans=orphans, one_offs=True)
     snapshot, is_fatal = found.snapshot, number == _NUMBERS["KILL"]
-    chosen = [
-        service
-        for service in found.services
-        if snapshot.running(service)
-        or (is_fatal and any(map(is_live, snapshot.tasks_of(service))))
-        or (is_fatal and is_scheduled(service) and not is_stopped(service))
-    ]
+    chosen = []
+    for service in found.services:
+        has_next_run = is_scheduled(service) and not is_stopped(service)
+        will_run = has_next_run or any(map(is_live, snapshot.tasks_of(service)))
+        if snapshot.running(service) or (is_fatal and will_run):
+            chosen.append(service)
     if not chosen:
         note("No container to kill")
     elif is_fatal:
