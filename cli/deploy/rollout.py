@@ -72,7 +72,8 @@ def deploy_project(
     if recorder is not None and (not plan.is_empty or (recorder.follows_half_done and not choices.is_partial)):
         recorder.begin(describe(project.name, project.directory, plan, renames), backup_ids)
     takeover.vacate()
-    # A service waits only for dependencies that are no longer stopped, and an update starts its service.
+    # Stopped services that depend on a service of the plan are started after the plan is applied. A service waits
+    # only for dependencies that are no longer stopped, and an update starts its service.
     services = plan.before.services
     later = [name for name in stopped if not plan.services.keys().isdisjoint(with_dependencies([name], services))]
     start_services(client, plan.before, set(stopped) - set(later))

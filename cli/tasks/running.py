@@ -113,6 +113,7 @@ def ask_each(
 
 
 def _required_running(task: Task) -> RunningTask:
+    """Returns the task as a ``RunningTask``. Raises NotRunning if it has no running container."""
     running, status = _running(task), task["Status"]
     if running is None:
         why = f": {status['Err']}" if status.get("Err") else ""

@@ -48,6 +48,7 @@ def ls(client: Client, every: bool, filters: tuple[str, ...], form: str, quiet: 
 
 
 def _patterns(filters: tuple[str, ...]) -> list[re.Pattern[str]]:
+    """Returns the regular expressions of the ``name`` filters. Raises CliError for any other filter."""
     given = parse_filters(filters)
     if unknown := sorted(given.keys() - {"name"}):
         raise CliError(f"invalid filter '{unknown[0]}': the only one is name")

@@ -53,5 +53,6 @@ def project_if_any(services: Sequence[str] = ()) -> Project | None:
 
 
 def _options() -> ProjectOptions:
+    """Returns the options that were given to the ``compose`` group, such as ``-f`` and ``-p``."""
     group = click.get_current_context().parent
     return ProjectOptions(**group.params) if group is not None else ProjectOptions()

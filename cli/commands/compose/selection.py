@@ -131,6 +131,9 @@ def selection_of(project: "Project", options: dict[str, Any]) -> Selection:
 
 
 def _scale(project: "Project", numbers: Sequence[tuple[str, int]]) -> None:
+    """Sets the numbers of replicas that ``--scale`` gives in the project's model. Raises CliError for an unknown
+    service.
+    """
     services = project.model["services"]
     for service, number in numbers:
         if service not in services:

@@ -69,6 +69,7 @@ def _text(message: dict[str, Any]) -> str:
 
 
 def _query(source: BuildSource) -> list[tuple[str, str]]:
+    """Returns the query parameters of the engine's ``/build`` request for a build."""
     build, options = source.build, source.build.options
     ulimits = [{"Name": name, "Soft": soft, "Hard": hard} for name, soft, hard in build.ulimits]
     values = {

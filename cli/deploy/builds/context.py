@@ -107,6 +107,9 @@ def _patterns(content: bytes) -> tuple[str, ...]:
 
 
 def _content(entry: os.DirEntry[str]) -> str:
+    """Returns what stands for an entry's content in the digest: a file's hash, a link's target, or nothing for a
+    directory.
+    """
     if entry.is_symlink():
         return os.readlink(entry)
     if entry.is_dir():

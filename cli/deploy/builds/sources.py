@@ -80,6 +80,7 @@ def _analyzed(build: Build, content: bytes) -> Dockerfile:
 
 
 def _read(project: Project, build: Build) -> BuildSource:
+    """Reads a build's Dockerfile and ignore file, and returns the source without its digest. Raises CliError."""
     options, keys = build.options, ("services", build.service, "build")
     context, path, content = None, None, options.get("dockerfile_inline", "").encode()
     if not is_remote(options["context"]):

@@ -29,6 +29,7 @@ class _OperationCheck(ResendCheck):
         self._earlier_ids = {operation["ID"] for operation in client.get(_PATH)}
 
     def _begun_since(self, *kinds: str) -> list[Any]:
+        """Returns the operations of these kinds that did not exist before the request."""
         operations = self._client.get(_PATH)
         return [op for op in operations if op["Kind"] in kinds and op["ID"] not in self._earlier_ids]
 

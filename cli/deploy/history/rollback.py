@@ -45,6 +45,10 @@ def plan_lines(plan: RollbackPlan) -> Iterator[str]:
 
 
 def _differences(step: ServiceStep) -> list[Difference]:
+    """Returns the values that a step changes in a service's spec, without the fields that identify the image's
+    build.
+    """
+
     def shown(spec: ServiceSpec) -> dict[str, object]:
         extras = msgspec.structs.replace(spec.pyswarm, image_key="", build_architecture="")
         return dict(msgspec.to_builtins(msgspec.structs.replace(spec, pyswarm=extras)))

@@ -111,6 +111,7 @@ def _without_defaults(value: Any) -> Any:
 
 
 def _port(port: Spec) -> str:
+    """Returns a published port as one text that can be compared, such as ``8080:80/udp``."""
     published = [str(port[field]) for field in ("HostIP", "PublishedPort") if field in port]
     others = [port[field] for field in ("Protocol", "PublishMode", "Name") if field in port]
     return "/".join([":".join([*published, str(port["TargetPort"])]), *others])

@@ -47,6 +47,7 @@ class _Projects:
 
 
 def _has_routes(spec: Any) -> bool:
+    """Returns whether a service has container labels that ask Traefik for routes, and is no job."""
     return is_routed(container_labels(spec)) and not is_job(mode_of(spec))
 
 

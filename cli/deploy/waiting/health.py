@@ -352,6 +352,7 @@ def _has_completed(task: Task, service: Service) -> bool:
 
 
 def _is_stopping(task: Task, snapshot: ProjectSnapshot) -> bool:
+    """Returns whether the task still runs on a node that is not down, although it was told to stop."""
     return not is_wanted(task) and is_running(task) and not snapshot.is_lost(task)
 
 
@@ -378,6 +379,7 @@ def _obstacle(task: Task) -> str:
 
 
 def _error(task: Task) -> str:
+    """Returns one line that says why a task counts as failed."""
     if is_complete(task):
         return "exited with 0, although it is meant to keep running"
     return one_line(task["Status"].get("Err") or state_of(task)).removeprefix("task: ")

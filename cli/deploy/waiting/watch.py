@@ -184,6 +184,9 @@ def _why(client: Client, name: str) -> list[str]:
 
 
 def _last_log_lines(client: Client, task: Task | None) -> Iterator[str]:
+    """Yields a heading and the last lines of a task's log; nothing unless the task is starting, runs, has exited
+    or has failed.
+    """
     if task is None or task["Status"]["State"] not in ("starting", "running", "complete", "failed"):
         return
     query = {"stdout": "1", "stderr": "1", "tail": str(_LOG_LINES)}

@@ -280,6 +280,7 @@ def _newest(tasks: Iterable[Task], key: Callable[[Task], Key]) -> dict[Key, Task
 
 
 def _preference(task: Task) -> tuple[int, int]:
+    """Returns the key by which a slot's tasks are compared. The task with the lowest key is shown."""
     return rank(task["DesiredState"]), rank(task["Status"]["State"])
 
 
