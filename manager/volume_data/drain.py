@@ -43,7 +43,7 @@ def begin(tx: Transaction, node: Node) -> Operation:
     """
     # The node's id locks the node as a volume's id does the volume.
     steps.require_idle(tx.view, node.id)
-    for volume in _remaining(tx.view, node.id):
+    for volume in _remaining_volumes(tx.view, node.id):
         group = group_of(tx.view, volume)
         require_movable(tx.view, group)
         best_target(tx.view, group)
@@ -60,9 +60,9 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     drain = steps.data_of(op, Drain)
     if (last := view.operations.get(drain.move_id)) is not None and not last.state.ended:
         return Wait(f"the {steps.title(last)}")
-    if (other := _in_the_way(view, drain.node_id)) is not None:
+    if (other := _blocking_operation(view, drain.node_id)) is not None:
         return Wait(f"the {steps.title(other)}")
-    return Run((), lambda tx, _results: _go_on(tx, op, drain))
+    return Run((), lambda tx, _results: _begin_next_part(tx, op, drain))
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
@@ -70,8 +70,8 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
     return ()
 
 
-def _go_on(tx: Transaction, op: Operation, drain: Drain) -> Operation:
-    last, remaining = tx.view.operations.get(drain.move_id), _remaining(tx.view, drain.node_id)
+def _begin_next_part(tx: Transaction, op: Operation, drain: Drain) -> Operation:
+    last, remaining = tx.view.operations.get(drain.move_id), _remaining_volumes(tx.view, drain.node_id)
     op = replace(op, warnings=(*op.warnings, *(last.warnings if last is not None else ())))
     if last is not None and last.spec.kind == records.COPY and last.state is not OperationState.COMPLETED:
         raise _failure_of(last)
@@ -91,7 +91,7 @@ def _take_backups(tx: Transaction, op: Operation, drain: Drain) -> Operation:
     """Begins the next copy of backups that only the node has. Once none is left, it gives the node's services
     other port hosts, drains the node and completes the operation.
     """
-    if _in_the_way(tx.view, drain.node_id) is not None:
+    if _blocking_operation(tx.view, drain.node_id) is not None:
         return steps.advanced(op, COPYING, drain)
     if not tx.can_store(features.BACKUP_COPIES):
         if backups := redundancy.only_on(tx.view, drain.node_id):
@@ -122,18 +122,18 @@ def _next_batch(view: View, node_id: str) -> redundancy.Batch | None:
     return batch
 
 
-def _in_the_way(view: View, node_id: str) -> Operation | None:
+def _blocking_operation(view: View, node_id: str) -> Operation | None:
     """Returns an operation that the drain has to wait for, or None.
 
     While the node has volumes to move, it is an operation on one of them. After that it is any copy of backups, a
     backup to this node's disk, or an operation that uses the backups which are copied next.
     """
-    if remaining := _remaining(view, node_id):
+    if remaining := _remaining_volumes(view, node_id):
         return next(filter(None, (steps.running_on(view, volume.id) for volume in remaining)), None)
     batch = redundancy.batch_for_drain(view, node_id)
     for op in steps.unfinished(view):
         uses_batch = batch is not None and batch.target.volume_id in records.uids_of([op])
-        is_here = any(each.node_id == node_id for each in records.repositories_of([op]))
+        is_here = any(repository.node_id == node_id for repository in records.repositories_of([op]))
         if op.spec.kind == records.COPY or uses_batch or (op.spec.kind == records.BACKUP and is_here):
             return op
     return None
@@ -158,11 +158,15 @@ def _another_target(view: View, group: Group, failed: Operation, tried: Sequence
         raise error from None
 
 
-def _remaining(view: View, node_id: str) -> list[Volume]:
+def _remaining_volumes(view: View, node_id: str) -> list[Volume]:
     """Returns the node's volumes that still have to move, sorted by name: those that keep slots on this node, now
     or once the slots mount them again.
     """
     groups = Groups(view.services.values(), view.volumes.values())
-    there = (volume for volume in view.volumes.values() if volume.node_id == node_id)
-    found = (v for v in there if any(binds(view, claim) for claim in v.claims) or groups.of_volume(v).slots)
+    found = []
+    for volume in view.volumes.values():
+        if volume.node_id != node_id:
+            continue
+        if any(binds(view, claim) for claim in volume.claims) or groups.of_volume(volume).slots:
+            found.append(volume)
     return sorted(found, key=lambda volume: volume.spec.name)

@@ -42,7 +42,7 @@ _MAX_SEARCHES = 8
 StoresRead = Callable[[str], Awaitable[None]]
 
 
-class _Target:
+class _WatchedStore:
     """The catalog's state for one backup store: its inventory, the task that reads it, and the time of its next
     scan.
     """
@@ -90,7 +90,7 @@ class BackupCatalog(StoreLoop):
     def __init__(self, store: Store, clock: Clock, send: Send) -> None:
         super().__init__(store, clock)
         self._send = send
-        self._targets: dict[Place, _Target] = {}
+        self._targets: dict[Place, _WatchedStore] = {}
         self._searches = asyncio.Semaphore(_MAX_SEARCHES)
         self._is_due = False
         self._has_ended = False
@@ -111,7 +111,7 @@ class BackupCatalog(StoreLoop):
         needs only standbys. Raises Unavailable after ``READ_TIMEOUT_S``, and NotLeader.
         """
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
-        while self._unread(_places(self.store.view) - {Place(node_id=lost_id)}):
+        while self._has_unread(_places(self.store.view) - {Place(node_id=lost_id)}):
             if lost_id and not _needs_backups(self.store.view, lost_id):
                 return
             if self._has_ended:
@@ -120,7 +120,7 @@ class BackupCatalog(StoreLoop):
                 raise Unavailable("the managers are still looking for backups in the stores: try again shortly")
             await self.clock.sleep(_POLL_S)
 
-    def _unread(self, places: set[Place]) -> bool:
+    def _has_unread(self, places: set[Place]) -> bool:
         return any(place not in self._targets or self._targets[place].is_being_read() for place in places)
 
     async def begin(self, view: View) -> None:
@@ -163,22 +163,27 @@ class BackupCatalog(StoreLoop):
         gone = self._targets.keys() - places
         await self._stop(gone)
         for place in places - self._targets.keys():
-            target = self._targets[place] = _Target(place, self.store, self.clock, self._send)
+            target = self._targets[place] = _WatchedStore(place, self.store, self.clock, self._send)
             target.tasks.spawn(self._keep_current(place, target), place.store or place.node_id)
-        # A host may have joined again before its former node was seen to be gone.
-        for backup in rejoin.stranded_backups(self.store.view) if gone else ():
-            for node in self.store.view.nodes.values():
-                if rejoin.may_have_brought(node, backup):
-                    self._rescan(Place(node_id=node.id))
+        if gone:
+            # A host may have joined again before its former node was seen to be gone.
+            self._rescan_for_stranded_backups()
         for place, operation_ids in records.awaiting_records(self.store.view).items():
             if place not in places:
                 await self._finish(operation_ids, "its store is gone or down")
+
+    def _rescan_for_stranded_backups(self) -> None:
+        """Requests a scan of each node that may have the backups of a node that is gone."""
+        for backup in rejoin.stranded_backups(self.store.view):
+            for node in self.store.view.nodes.values():
+                if rejoin.may_have_brought(node, backup):
+                    self._rescan(Place(node_id=node.id))
 
     async def _stop(self, places: set[Place]) -> None:
         for place in places:
             await self._targets.pop(place).tasks.stop()
 
-    async def _keep_current(self, place: Place, target: _Target) -> None:
+    async def _keep_current(self, place: Place, target: _WatchedStore) -> None:
         """Scans one store whenever that is due and writes its records, until cancelled. Errors are retried with
         exponential backoff.
         """
@@ -201,7 +206,7 @@ class BackupCatalog(StoreLoop):
                 target.was_tried = True
             await wait_at_most(target.is_due, self.clock, wait_s)
 
-    async def _update(self, place: Place, target: _Target) -> None:
+    async def _update(self, place: Place, target: _WatchedStore) -> None:
         waiting = records.awaiting_records(self.store.view).get(place, ())
         try:
             if self.clock.monotonic() >= target.scan_at_s:
@@ -214,7 +219,7 @@ class BackupCatalog(StoreLoop):
             raise
         await self._finish(waiting, "")
 
-    async def _scan(self, place: Place, target: _Target) -> None:
+    async def _scan(self, place: Place, target: _WatchedStore) -> None:
         target.scan_at_s = self.clock.monotonic() + SCAN_INTERVAL_S
         try:
             async with nullcontext() if place.store or target.inventory.backups() else self._searches:
@@ -232,7 +237,7 @@ def _needs_backups(view: View, node_id: str) -> bool:
     """Returns whether a failover of the node needs more than standbys: for one of its volumes, the newest copy
     elsewhere is a backup, or there is no copy.
     """
-    copies = (newest_copy(view, each, node_id) for each in view.volumes.values() if each.node_id == node_id)
+    copies = (newest_copy(view, volume, node_id) for volume in view.volumes.values() if volume.node_id == node_id)
     return any(copy is None or copy.backup is not None for copy in copies)
 
 

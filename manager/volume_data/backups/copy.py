@@ -46,12 +46,12 @@ def begin(tx: Transaction, batch: Batch, parent: str = "") -> Operation:
         volumes=(lock_of(target.volume_id), lock_of(target.volume_id, target.node_id)),
         parent=parent,
     )
-    node_id = _copier(tx.view, (newest.repository.node_id, target.node_id))
+    node_id = _copying_node_id(tx.view, (newest.repository.node_id, target.node_id))
     data = _Data(repository=newest.repository, target=target, node_id=node_id, backups=tuple(batch.backups))
     return steps.begin(tx, spec, data, _COPYING if records.in_repository(tx.view, target) else records.CREATING)
 
 
-def _copier(view: View, ends: Sequence[str]) -> str:
+def _copying_node_id(view: View, ends: Sequence[str]) -> str:
     """Returns the ID of the manager whose node runs restic for the copy. A manager among ``ends``, the nodes with
     the two repositories, is preferred, as the data then crosses the network less often.
     """
@@ -79,7 +79,7 @@ def next_step(view: View, op: Operation) -> Run:
             return steps.advanced(op, _COPYING)
         for backup in data.backups:
             if (snapshot_id := result.snapshot_ids.get(backup.snapshot.id)) is not None:
-                _record(tx, backup, data.target, snapshot_id)
+                _record_copy(tx, backup, data.target, snapshot_id)
         left = [backup for backup in data.backups if backup.snapshot.id not in result.snapshot_ids]
         if not left:
             return steps.completed(op)
@@ -96,10 +96,10 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
     return ()
 
 
-def _record(tx: Transaction, source: Backup, target: Repository, snapshot_id: str) -> None:
+def _record_copy(tx: Transaction, source: Backup, target: Repository, snapshot_id: str) -> None:
     """Stores the record of a new copy of a backup. If the backup was removed meanwhile, so is the new copy."""
     # The removal of a second record would delete the snapshot of the first.
-    if any(each.snapshot.id == snapshot_id for each in records.in_repository(tx.view, target)):
+    if any(backup.snapshot.id == snapshot_id for backup in records.in_repository(tx.view, target)):
         return
     present = tx.view.backups.get(source.id)
     copy = _copy_of(present or source, target, snapshot_id)

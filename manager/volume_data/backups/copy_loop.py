@@ -67,12 +67,12 @@ class CopyLoop(StoreLoop):
         store = self.store
         if not store.can_store(features.BACKUP_COPIES):
             return
-        if any(_outdated(store.view)):
+        if any(_with_latest_unchanged_at(store.view)):
             await store.update(_refresh, reason="unchanged volume")
         if any(redundancy.surplus_copies(store.view)):
             await self._stores_read("")
             await store.update(_drop_surplus, reason="surplus copies of backups")
-        if in_the_way := self._in_the_way(store.view, timestamp(self.clock.now())):
+        if in_the_way := self._copies_in_the_way(store.view, timestamp(self.clock.now())):
             await self._stores_read("")
             log.warning(
                 "second copies of backups are deleted, as a backup needs their room", count=len(in_the_way)
@@ -82,11 +82,11 @@ class CopyLoop(StoreLoop):
             await self._stores_read("")
             await store.update(self._begin_copy, reason="copy of backups")
 
-    def _in_the_way(self, view: View, now: datetime) -> list[Backup]:
+    def _copies_in_the_way(self, view: View, now: datetime) -> list[Backup]:
         return room.copies_to_drop(view, needs_of_room(view, now, self._surveys.found), now)
 
     def _make_room(self, tx: Transaction) -> None:
-        for backup in self._in_the_way(tx.view, tx.now)[:MAX_CHANGES]:
+        for backup in self._copies_in_the_way(tx.view, tx.now)[:MAX_CHANGES]:
             tx.update(records.dropped(backup))
 
     def _due_batch(self, view: View, now: datetime) -> redundancy.Batch | None:
@@ -97,15 +97,15 @@ class CopyLoop(StoreLoop):
             copy.begin(tx, batch)
 
 
-def _outdated(view: View) -> Iterator[Backup]:
+def _with_latest_unchanged_at(view: View) -> Iterator[Backup]:
     """Yields, with the new value, each copy of a backup whose ``unchanged_at`` is behind that of another copy."""
     for copies in records.by_original(records.listed(view)).values():
-        latest = max((each.unchanged_at for each in copies if each.unchanged_at is not None), default=None)
-        yield from (replace(each, unchanged_at=latest) for each in copies if each.unchanged_at != latest)
+        latest = max((stored.unchanged_at for stored in copies if stored.unchanged_at is not None), default=None)
+        yield from (replace(stored, unchanged_at=latest) for stored in copies if stored.unchanged_at != latest)
 
 
 def _refresh(tx: Transaction) -> None:
-    for backup in list(_outdated(tx.view))[:MAX_CHANGES]:
+    for backup in list(_with_latest_unchanged_at(tx.view))[:MAX_CHANGES]:
         tx.update(backup)
 
 

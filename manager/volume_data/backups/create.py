@@ -156,7 +156,7 @@ def begin_set(tx: Transaction, members: Sequence[sets.SetMember], max_pause_s: f
         replace(_data_for_member(tx, member, max_pause_s), survey=member.survey if member.is_default else None)
         for member in members
     )
-    return _begin(tx, [each.volume for each in members], replace(first, others=tuple(others)))
+    return _begin(tx, [member.volume for member in members], replace(first, others=tuple(others)))
 
 
 def begin_for_project(
@@ -178,7 +178,7 @@ def begin_for_project(
     )
     data = replace(first, others=tuple(others))
     spec = replace(
-        _spec_of([each.volume for each in members], data),
+        _spec_of([member.volume for member in members], data),
         labels=about.labels,
         is_for_deployment=about.is_for_deployment,
         # The backup before a deployment must not make the commands fail that follow the deployment at once.
@@ -230,7 +230,7 @@ def _spec_of(volumes: Sequence[Volume], data: _Data) -> OperationSpec:
     members = data.members
     return OperationSpec(
         kind=records.BACKUP,
-        name=on_host(data.spec.hostname, abridged([each.spec.name for each in members], _MAX_NAMED)),
+        name=on_host(data.spec.hostname, abridged([member.spec.name for member in members], _MAX_NAMED)),
         labels=_labels_of_set([member.spec.labels for member in members]),
         volumes=tuple(volume.id for volume in volumes),
     )
@@ -250,16 +250,18 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     """
     data = steps.data_of(op, _Data)
     if op.step == _PREPARING:
-        return records.wait_for_pruning(view, op) or Run((), lambda tx, _results: _prepared(tx.view, op, data))
+        return records.wait_for_pruning(view, op) or Run(
+            (), lambda tx, _results: _with_repositories(tx.view, op, data)
+        )
     if op.is_committed:
         return Wait("the backup store")  # the catalog ends the operation
 
     def access(member: _Data) -> RepositoryGrant:
         return grant(view, member.repository, data.node_id, RepositoryAccess.APPEND, op.id)
 
-    is_default = op.spec.is_for_deployment or any(each.survey is not None for each in data.members)
+    is_default = op.spec.is_for_deployment or any(member.survey is not None for member in data.members)
     max_pause_s = max(data.max_pause_s - _UNPAUSE_S, 0) if is_default else data.max_pause_s
-    stored = filter(None, (view.volumes.get(each.volume_id) for each in data.members))
+    stored = filter(None, (view.volumes.get(member.volume_id) for member in data.members))
     mount_points = {volume.spec.name: volume.mount_point for volume in stored if volume.mount_point}
     if data.member_survey is None:
         order = BackupOrder(
@@ -271,10 +273,10 @@ def next_step(view: View, op: Operation) -> Run | Wait:
             max_size_bytes=data.max_size_bytes,
         )
         job = Order.of(data.node_id, actions.CREATE_BACKUP, order)
-        return Run([job], lambda tx, results: _copied(tx, op, data, results[0]))
-    unchanged = ((each.spec.name, view.backups.get(each.unchanged_id)) for each in data.members)
+        return Run([job], lambda tx, results: _record_result(tx, op, data, results[0]))
+    unchanged = ((member.spec.name, view.backups.get(member.unchanged_id)) for member in data.members)
     together = BackupSetOrder(
-        grants={each.spec.name: access(each) for each in data.members},
+        grants={member.spec.name: access(member) for member in data.members},
         max_pause_s=max_pause_s,
         fingerprints={name: backup.fingerprint for name, backup in unchanged if backup and backup.is_good},
         is_captured=bool(op.result),
@@ -284,11 +286,15 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     if op.step == _CAPTURING:
         return Run(
             [Order.of(data.node_id, actions.CAPTURE_VOLUMES, together)],
-            lambda tx, results: _captured(tx.view, op, data, steps.result_of(actions.CAPTURE_VOLUMES, results[0])),
+            lambda tx, results: _after_capture(
+                tx.view, op, data, steps.result_of(actions.CAPTURE_VOLUMES, results[0])
+            ),
         )
     return Run(
         [Order.of(data.node_id, actions.CREATE_BACKUP_SET, together)],
-        lambda tx, results: _set_copied(tx, op, data, steps.result_of(actions.CREATE_BACKUP_SET, results[0])),
+        lambda tx, results: _record_set_result(
+            tx, op, data, steps.result_of(actions.CREATE_BACKUP_SET, results[0])
+        ),
     )
 
 
@@ -297,16 +303,14 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
     return ()
 
 
-def _prepared(view: View, op: Operation, data: _Data) -> Operation:
+def _with_repositories(view: View, op: Operation, data: _Data) -> Operation:
     """Returns the operation after a repository was chosen for each volume. In a scheduled set, a volume that can
     get no repository drops out. In any other backup, its error is raised.
     """
-    backups, members, errors, warnings = (
-        records.by_volume(records.distinct(view, records.listed(view))),
-        [],
-        {},
-        list[str](),
-    )
+    backups = records.by_volume(records.distinct(view, records.listed(view)))
+    members = []
+    errors = {}
+    warnings: list[str] = []
     for member in data.members:
         try:
             repository, notes = _repository_for(view, member, backups.get(member.repository.volume_id, []))
@@ -317,7 +321,9 @@ def _prepared(view: View, op: Operation, data: _Data) -> Operation:
         else:
             members.append(replace(member, repository=repository))
             warnings += notes
-    return _copying(replace(op, warnings=tuple(dict.fromkeys(filter(None, warnings)))), data, members, errors)
+    return _continue_with(
+        replace(op, warnings=tuple(dict.fromkeys(filter(None, warnings)))), data, members, errors
+    )
 
 
 def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple[Repository, list[str]]:
@@ -334,30 +340,30 @@ def _repository_for(view: View, data: _Data, earlier: Sequence[Backup]) -> tuple
     return records.writable(view, repository), [warning, reminder]
 
 
-def _copying(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[str, str]) -> Operation:
+def _continue_with(op: Operation, data: _Data, members: Sequence[_Data], errors: dict[str, str]) -> Operation:
     """Returns the operation at the step that captures or copies these members, or as failed if no member is
     left.
     """
     if not members:
-        return _failed(op, data, errors)
+        return _failed_for(op, data, errors)
     step = _CAPTURING if data.backup_id else _COPYING
     return steps.advanced(op, step, replace(members[0], others=tuple(members[1:]), errors=errors))
 
 
-def _captured(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+def _after_capture(view: View, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
     """Returns the operation after the node has captured a project's volumes, with the backups' IDs as its result.
     Any error fails the operation.
     """
     if result.errors:
-        return _failed(op, data, result.errors)
-    ids = (
-        view.backups.find(each.unchanged_id).original_id if each.spec.name in result.unchanged else each.backup_id
-        for each in data.members
-    )
+        return _failed_for(op, data, result.errors)
+    ids = []
+    for member in data.members:
+        is_unchanged = member.spec.name in result.unchanged
+        ids.append(view.backups.find(member.unchanged_id).original_id if is_unchanged else member.backup_id)
     return steps.advanced(op, _COPYING, result=" ".join(ids))
 
 
-def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
+def _failed_for(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
     """Returns the operation as failed with these errors, which are by volume name. Its spec keeps only those
     volumes, so that it does not count as a failed attempt for the volumes that got a backup.
     """
@@ -366,7 +372,7 @@ def _failed(op: Operation, data: _Data, errors: dict[str, str]) -> Operation:
     return steps.aborted(replace(op, spec=spec), on_host(data.spec.hostname, abridged(reasons, _MAX_NAMED)))
 
 
-def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
+def _record_result(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Operation:
     """Stores the result of a single volume's backup job, and returns the operation at its next step. A default
     backup whose pause was too short is repeated with a longer pause, if one is allowed.
     """
@@ -387,60 +393,71 @@ def _copied(tx: Transaction, op: Operation, data: _Data, answer: bytes) -> Opera
     return steps.advanced(op, _RECORDING, result=backup.id, is_committed=True)
 
 
-def _set_copied(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
+def _record_set_result(tx: Transaction, op: Operation, data: _Data, result: BackupSetResult) -> Operation:
     """Stores the result of a set's backup job, and returns the operation at its next step. If the pause was too
     short, the job is repeated for the members that are allowed a longer pause and their tasks' other volumes.
     """
     errors = data.errors | {
-        m.spec.name: result.errors[m.spec.name] for m in data.members if m.spec.name in result.errors
+        member.spec.name: result.errors[member.spec.name]
+        for member in data.members
+        if member.spec.name in result.errors
     }
-    members = [each for each in data.members if each.spec.name not in errors]
+    members = [member for member in data.members if member.spec.name not in errors]
     #: By name, the new pause limit of each member for which the pause was too short.
     limits_s: dict[str, float] = {}
-    for each in members:
-        if (own := result.made.get(each.spec.name)) is not None:
-            before, is_default = tx.view.volumes.find(each.volume_id), each.survey is not None
-            member = sets.SetMember(before, each.member_survey or Survey(), is_default)
-            if (volume := sets.after_pause(member, data.max_pause_s, own)) != before:
+    for member in members:
+        if (outcome := result.made.get(member.spec.name)) is not None:
+            before, is_default = tx.view.volumes.find(member.volume_id), member.survey is not None
+            set_member = sets.SetMember(before, member.member_survey or Survey(), is_default)
+            if (volume := sets.after_pause(set_member, data.max_pause_s, outcome)) != before:
                 tx.update(volume)
-            if own.snapshot is None:
-                limits_s[each.spec.name] = sets.pause_limit_s(volume, is_default=is_default)
+            if outcome.snapshot is None:
+                limits_s[member.spec.name] = sets.pause_limit_s(volume, is_default=is_default)
     if not limits_s:
-        return _set_recorded(tx, op, replace(data, errors=errors), members, result)
+        return _record_set(tx, op, replace(data, errors=errors), members, result)
     errors |= {name: result.made[name].error for name, limit_s in limits_s.items() if limit_s <= data.max_pause_s}
-    left = [each for each in members if each.spec.name not in errors]
-    # The longer pause is only for the tasks that need it. The volumes of other tasks stay due.
-    for part in sets.divided(tx.view, [tx.view.volumes.find(each.volume_id) for each in left]):
-        names = {volume.spec.name for volume in part}
+    remaining = [member for member in members if member.spec.name not in errors]
+    return _continue_with(op, data, _members_to_retry(tx.view, remaining, limits_s), errors)
+
+
+def _members_to_retry(view: View, members: list[_Data], limits_s: dict[str, float]) -> list[_Data]:
+    """Returns the members of a set to back up again after a pause was too short, with their new pause limit.
+
+    ``limits_s`` has the longer limits by volume name. The longer pause is only for the tasks that need it, so the
+    volumes of other tasks are left out, and stay due. If no member has a longer limit, all are returned.
+    """
+    for volumes in sets.divided(view, [view.volumes.find(member.volume_id) for member in members]):
+        names = {volume.spec.name for volume in volumes}
         if longer_s := [limits_s[name] for name in names & limits_s.keys()]:
-            left = [replace(each, max_pause_s=max(longer_s)) for each in left if each.spec.name in names]
-            break
-    return _copying(op, data, left, errors)
+            return [replace(member, max_pause_s=max(longer_s)) for member in members if member.spec.name in names]
+    return members
 
 
-def _set_recorded(
+def _record_set(
     tx: Transaction, op: Operation, data: _Data, members: Sequence[_Data], result: BackupSetResult
 ) -> Operation:
     """Stores a record of each new backup of a set, renews the backups of unchanged members, and returns the
     operation at its next step.
     """
     errors, made, backup_set = dict(data.errors), [], {}
-    for each in members:
-        name, earlier = each.spec.name, tx.view.backups.get(each.unchanged_id)
-        if (own := result.made.get(name)) is not None and own.snapshot is not None:
-            made.append((each, own.snapshot))
-            backup_set[each.repository.volume_id] = op.created_at
-            op = replace(op, warnings=(*op.warnings, *(f"{name}: {w}" for w in _warnings(own, own.snapshot))))
+    for member in members:
+        name, earlier = member.spec.name, tx.view.backups.get(member.unchanged_id)
+        if (outcome := result.made.get(name)) is not None and outcome.snapshot is not None:
+            made.append((member, outcome.snapshot))
+            backup_set[member.repository.volume_id] = op.created_at
+            op = replace(
+                op, warnings=(*op.warnings, *(f"{name}: {w}" for w in _warnings(outcome, outcome.snapshot)))
+            )
         elif name in result.unchanged and earlier is not None:
             tx.update(replace(earlier, unchanged_at=op.created_at))
-            backup_set[each.repository.volume_id] = earlier.started_at
+            backup_set[member.repository.volume_id] = earlier.started_at
         else:
             errors[name] = "no backup of it was made"
-    backups = [
-        _record(tx, op, each, snapshot, backup_set if len(backup_set) > 1 else {}) for each, snapshot in made
-    ]
+    if len(backup_set) <= 1:
+        backup_set = {}
+    backups = [_record(tx, op, member, snapshot, backup_set) for member, snapshot in made]
     if errors:
-        return _failed(op, data, errors)
+        return _failed_for(op, data, errors)
     if not backups:
         return steps.completed(op, op.result)
     # The catalog ends the operation once it has written a record to the store of its first repository.

@@ -6,7 +6,7 @@
 4. Otherwise each repository gets a routine check every day, which reads one part of its data.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
@@ -107,22 +107,36 @@ def due_check(view: View, now: datetime, doubted_ids: Container[str] = ()) -> Ba
     latest = attempts(view)
     if not is_supported(view) or any(not op.state.ended for op in latest.values()):
         return None
-    # A check would slow down the backup or restore for which a task may be waiting.
-    used = records.uids_of(unfinished(view))
-    idle = [
-        backups
-        for repository, backups in records.by_repository(records.listed(view)).items()
-        if records.is_reachable(view, repository)
-        and repository.volume_id not in used
-        and not _has_just_failed(latest.get(check_lock(repository)), now)
-    ]
-    suspects = [b for backups in idle for b in backups if b.state is BackupState.SUSPECT or b.id in doubted_ids]
+    idle = _idle_repositories(view, latest, now)
+    suspects = []
+    for backups in idle:
+        suspects += [
+            backup for backup in backups if backup.state is BackupState.SUSPECT or backup.id in doubted_ids
+        ]
     if suspects:
         return BackupCheck(max(suspects, key=lambda backup: backup.made_at))
     if any(now < op.updated_at + _rest_after(op) for op in latest.values()):
         return None
-    due = [each for backups in idle for each in _routine_checks(backups) if each[0] <= now]
-    return min(due, key=lambda each: each[0])[1] if due else None
+    due = []
+    for backups in idle:
+        due += [(due_at, check) for due_at, check in _routine_checks(backups) if due_at <= now]
+    if not due:
+        return None
+    _, longest_overdue = min(due, key=lambda entry: entry[0])
+    return longest_overdue
+
+
+def _idle_repositories(view: View, latest: Mapping[str, Operation], now: datetime) -> list[list[Backup]]:
+    """Returns the backups of each repository that may be verified now: it is reachable, no operation uses its
+    volume's backups, and its ``latest`` verification has not just failed."""
+    # A check would slow down the backup or restore for which a task may be waiting.
+    used_uids = records.uids_of(unfinished(view))
+    idle = []
+    for repository, backups in records.by_repository(records.listed(view)).items():
+        is_available = records.is_reachable(view, repository) and repository.volume_id not in used_uids
+        if is_available and not _has_just_failed(latest.get(check_lock(repository)), now):
+            idle.append(backups)
+    return idle
 
 
 def _rest_after(op: Operation) -> timedelta:
@@ -141,14 +155,15 @@ def _routine_checks(backups: Sequence[Backup]) -> Iterable[tuple[datetime, Backu
         # restic's check would only find the known damage again.
         good = (backup for backup in backups if backup.is_good)
         return [
-            ((each.checked_at or each.created_at) + MAX_PARTS * CHECK_EVERY, BackupCheck(each)) for each in good
+            ((backup.checked_at or backup.created_at) + MAX_PARTS * CHECK_EVERY, BackupCheck(backup))
+            for backup in good
         ]
     checked = [backup.checked_at + CHECK_EVERY for backup in backups if backup.checked_at is not None]
     due_at = max(checked, default=backups[0].made_at + FIRST_CHECK_AFTER)
-    return [(due_at, BackupCheck(backups[-1], _parts(backups)))]
+    return [(due_at, BackupCheck(backups[-1], _part_count(backups)))]
 
 
-def _parts(backups: Sequence[Backup]) -> int:
+def _part_count(backups: Sequence[Backup]) -> int:
     """Returns into how many parts a repository with these backups is divided for its daily checks. The number is a
     power of two, so that it rarely changes before all parts have been read.
     """

@@ -71,7 +71,10 @@ def max_pause_s(volume: Volume) -> float:
     """
     if has_snapshots(volume.settings):
         return 0.0
-    return next((each for each in (SHORT_PAUSE_S, LONG_PAUSE_S) if each > volume.exceeded_pause.pause_s), 0.0)
+    for limit_s in (SHORT_PAUSE_S, LONG_PAUSE_S):
+        if limit_s > volume.exceeded_pause.pause_s:
+            return limit_s
+    return 0.0
 
 
 def obstacle_of(volume: Volume) -> Obstacle:

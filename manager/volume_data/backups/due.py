@@ -146,9 +146,9 @@ def plan_backups(
     """
     locked = {volume_id for op in unfinished(view) for volume_id in op.spec.volumes}
     turns = []
-    for together in _divided(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
+    for together in _divided_into_sets(view, _with_surveys(view, now, surveyed), makes_sets=makes_sets):
         if locked.isdisjoint(member.volume.id for member in together):
-            turns.append(_without_large(_turn(view, together, now), slow))
+            turns.append(_without_large(_next_turn(view, together, now), slow))
     plan = BackupPlan(next_at=min((turn[0].due_at for turn in turns if turn[0].due_at > now), default=None))
     busy, busy_with_small = _busy_nodes(view)
     for turn in sorted(turns, key=_rank):
@@ -239,93 +239,126 @@ def _next_start(
     needs_survey = first.is_default or len(turn) > 1 or (first.latest is None and first.can_survey)
     if not needs_survey:
         return Start(first.volume, size_bytes=first.size_bytes)
-    members = _changed(view, turn, now, plan)
+    members = _members_to_back_up(view, turn, now, plan)
     if not members:
         return None
     for member in turn:
         # The default schedule begins no backup without room in any case.
         if member.latest is None and not member.is_default and room.is_being_made(view, member.need, now):
             return None
-    return _start(view, turn, members)
+    return _set_or_single_start(view, turn, members)
 
 
-def _divided(view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool) -> Iterator[list[_Scheduled]]:
+def _divided_into_sets(
+    view: View, scheduled: Sequence[_Scheduled], *, makes_sets: bool
+) -> Iterator[list[_Scheduled]]:
     """Yields the volumes divided into backup sets. A volume that can join no set is alone in its list."""
-    joining = {each.volume.id: each for each in scheduled if each.can_join and makes_sets}
-    yield from ([each] for each in scheduled if each.volume.id not in joining)
-    for volumes in sets.divided(view, [each.volume for each in joining.values()]):
+    joining = {member.volume.id: member for member in scheduled if member.can_join and makes_sets}
+    yield from ([member] for member in scheduled if member.volume.id not in joining)
+    for volumes in sets.divided(view, [member.volume for member in joining.values()]):
         yield [joining[volume.id] for volume in volumes]
 
 
-def _turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
+def _next_turn(view: View, together: Sequence[_Scheduled], now: datetime) -> list[_Scheduled]:
     """Returns the members of a set that its next backup takes, the longest overdue first.
 
     Each member goes along with any other member that is due, and so follows the most frequent schedule. Members
     that need a long pause are left out until one of them is due.
     """
     # Trying again costs nothing only if no task is paused for long, and no other volume gets a backup by it.
-    is_cheap = all(has_snapshots(each.volume.settings) and _has_failed(each.attempt) for each in together)
-    by_time = sorted(
-        (each._replace(due_at=max(each.due_at, _retry_at(view, each, is_cheap=is_cheap))) for each in together),
-        key=lambda each: each.due_at,
-    )
-    is_slow_due = any(sets.is_slow(each.volume) and each.due_at <= max(now, by_time[0].due_at) for each in by_time)
-    return [each for each in by_time if is_slow_due or not sets.is_slow(each.volume)]
+    is_cheap = all(has_snapshots(member.volume.settings) and _has_failed(member.attempt) for member in together)
+    members = []
+    for member in together:
+        retry_at = _retry_at(view, member, is_cheap=is_cheap)
+        members.append(member._replace(due_at=max(member.due_at, retry_at)))
+    members.sort(key=lambda member: member.due_at)
+    turn_at = max(now, members[0].due_at)
+    if any(sets.is_slow(member.volume) and member.due_at <= turn_at for member in members):
+        return members
+    return [member for member in members if not sets.is_slow(member.volume)]
 
 
-def _changed(view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -> list[sets.SetMember]:
+def _members_to_back_up(
+    view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
+) -> list[sets.SetMember]:
     """Returns the volumes of a turn as set members if any of them needs a backup and all can have one, and else an
     empty list.
 
     What has to happen first, or instead, is added to ``plan``: missing surveys, changed obstacles, and the renewal
     of backups whose volumes have not changed.
     """
-    first, volumes = turn[0], [each.volume for each in turn]
-    found = [member.surveyed for member in turn if member.surveyed is not None]
-    if len(found) < len(turn):
-        # Volumes that are due soon are surveyed too, so that one transaction renews the backups of a node's idle
-        # volumes.
-        is_soon = first.latest is not None and first.due_at <= now + first.every / 2
-        if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
-            missing = [member.volume for member in turn if member.surveyed is None]
-            plan.surveys.setdefault(first.volume.node_id, []).extend(missing)
+    surveys = [scheduled.surveyed for scheduled in turn if scheduled.surveyed is not None]
+    if len(surveys) < len(turn):
+        _plan_surveys(turn, now, plan)
         return []
-    members, updates = [], []
-    for each, (_, survey, _) in zip(turn, found, strict=True):
-        unchanged = each.latest if each.latest is not None and _is_unchanged(view, each.latest, survey) else None
-        members.append(sets.SetMember(each.volume, survey, each.is_default, unchanged))
-        if each.is_default and unchanged is None:
-            updates.append(defaults.after_survey(view, each.volume, survey.size_bytes, each.previous))
-        else:
-            updates.append(defaults.protected(each.volume) if each.is_default else each.volume)
-    plan.updates += [updated for updated, volume in zip(updates, volumes, strict=True) if updated != volume]
-    kept = [member.unchanged for member in members if member.unchanged is not None]
-    if len(kept) == len(members):
-        if len(kept) == 1 or sets.is_one_set(kept):
-            plan.updates += [
-                replace(backup, unchanged_at=at) for backup, (at, _, _) in zip(kept, found, strict=True)
-            ]
+    members, changed_volumes = [], []
+    for scheduled, surveyed in zip(turn, surveys, strict=True):
+        member = _as_member(view, scheduled, surveyed.survey)
+        members.append(member)
+        if (updated := _with_obstacle(view, member, scheduled.previous)) != member.volume:
+            changed_volumes.append(updated)
+    plan.updates += changed_volumes
+    unchanged_backups = [member.unchanged for member in members if member.unchanged is not None]
+    if len(unchanged_backups) == len(members):
+        if len(unchanged_backups) == 1 or sets.is_one_set(unchanged_backups):
+            for backup, surveyed in zip(unchanged_backups, surveys, strict=True):
+                plan.updates.append(replace(backup, unchanged_at=surveyed.at))
             return []
         # Only a new backup can record that the members show one moment, so the smallest member gets one.
         smallest = min(members, key=lambda member: member.survey.size_bytes)
         members = [member._replace(unchanged=None) if member is smallest else member for member in members]
-    is_possible = all(m.volume.unprotected in (Obstacle.NONE, Obstacle.BUSY) for m in members if m.is_default)
-    return members if is_possible and updates == volumes else []
+    if changed_volumes or any(map(_is_obstructed, members)):
+        return []
+    return members
 
 
-def _start(view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]) -> Start | SetStart:
+def _plan_surveys(turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan) -> None:
+    """Adds the volumes of a turn that have no recent survey to the plan's surveys, if it is time for them."""
+    first = turn[0]
+    # Volumes that are due soon are surveyed too, so that one transaction renews a node's unchanged backups.
+    is_soon = first.latest is not None and first.due_at <= now + first.every / 2
+    if first.due_at <= now or (first.volume.node_id in plan.surveys and is_soon):
+        missing = [member.volume for member in turn if member.surveyed is None]
+        plan.surveys.setdefault(first.volume.node_id, []).extend(missing)
+
+
+def _as_member(view: View, scheduled: _Scheduled, survey: Survey) -> sets.SetMember:
+    """Returns a surveyed volume as the member of a set, with its latest backup if that still has its data."""
+    latest = scheduled.latest
+    unchanged = latest if latest is not None and _is_unchanged(view, latest, survey) else None
+    return sets.SetMember(scheduled.volume, survey, scheduled.is_default, unchanged)
+
+
+def _with_obstacle(view: View, member: sets.SetMember, previous: Backup | None) -> Volume:
+    """Returns the member's volume with the obstacle to default backups, if any, that its survey has shown. A
+    volume that is not on the default schedule is returned as it is."""
+    if not member.is_default:
+        return member.volume
+    if member.unchanged is not None:
+        return defaults.protected(member.volume)
+    return defaults.after_survey(view, member.volume, member.survey.size_bytes, previous)
+
+
+def _is_obstructed(member: sets.SetMember) -> bool:
+    """Returns whether a volume of the default schedule gets no backup, as it is too large or there is no room."""
+    return member.is_default and member.volume.unprotected not in (Obstacle.NONE, Obstacle.BUSY)
+
+
+def _set_or_single_start(
+    view: View, turn: Sequence[_Scheduled], members: list[sets.SetMember]
+) -> Start | SetStart:
     """Returns the backup of the whole set, or of its first member alone if the node has no room for the temporary
     copies of all members.
     """
     first = members[0]
-    copied = [each for each in members if each.unchanged is None and not each.volume.settings.size_bytes]
-    has_room = sum(each.survey.size_bytes for each in copied) < free_bytes(view, first.volume.node_id)
+    copied = [member for member in members if member.unchanged is None and not member.volume.settings.size_bytes]
+    has_room = sum(member.survey.size_bytes for member in copied) < free_bytes(view, first.volume.node_id)
     if len(members) == 1 or not has_room:
         # Backups of different moments are better than none.
         if first.is_default:
             return Start(first.volume, first.survey)
         return Start(first.volume, size_bytes=first.survey.size_bytes)
-    return SetStart(sorted(members, key=lambda each: each.volume.spec.name), _max_pause_s(view, turn))
+    return SetStart(sorted(members, key=lambda member: member.volume.spec.name), _max_pause_s(view, turn))
 
 
 def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
@@ -334,15 +367,20 @@ def _max_pause_s(view: View, turn: Sequence[_Scheduled]) -> float:
     No task is paused for longer than the leading schedules of its own volumes allow: those with the set's shortest
     interval, and those that need a long pause. If none of these pauses the task, it gets a short pause at most.
     """
-    limits_s = {each.volume.id: sets.pause_limit_s(each.volume, is_default=each.is_default) for each in turn}
-    shortest = min(each.every for each in turn)
-    leading = {each.volume.id for each in turn if each.every == shortest or sets.is_slow(each.volume)}
+    limits_s = {
+        member.volume.id: sets.pause_limit_s(member.volume, is_default=member.is_default) for member in turn
+    }
+    shortest = min(member.every for member in turn)
+    leading = {member.volume.id for member in turn if member.every == shortest or sets.is_slow(member.volume)}
 
     def allowed_s(written: Sequence[Volume]) -> float:
-        due_s = max((limits_s[each.id] for each in written if each.id in leading), default=0)
-        return due_s or min([defaults.SHORT_PAUSE_S, *filter(None, (limits_s[each.id] for each in written))])
+        due_s = max((limits_s[volume.id] for volume in written if volume.id in leading), default=0)
+        if due_s:
+            return due_s
+        own_limits_s = [limits_s[volume.id] for volume in written if limits_s[volume.id]]
+        return min([defaults.SHORT_PAUSE_S, *own_limits_s])
 
-    return min(map(allowed_s, sets.by_writers(view, (each.volume for each in turn))))
+    return min(map(allowed_s, sets.by_writers(view, (member.volume for member in turn))))
 
 
 def _is_recent(found: Surveyed, scheduled: _Scheduled, now: datetime) -> bool:
@@ -361,38 +399,46 @@ def _scheduled(view: View, now: datetime) -> Iterator[_Scheduled]:
     backups = records.by_volume(records.existing(view, view.backups.values()))
     attempts = latest_operations(view, records.BACKUP)
     # This includes lost and damaged backups, as the backup that replaces them need not wait like a first backup.
-    begun = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
+    backed_up_uids = {backup.repository.volume_id for backup in view.backups.values() if backup.is_scheduled}
     # A volume does not exist until its first task has its image and is created.
     existing = (v for v in view.volumes.values() if v.has_data and v.removed_node is None)
     for volume in existing:
         if volume.restore.is_incomplete or is_lost(view, volume):
             continue
-        own, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
-        is_default = defaults.applies(view, volume, own)
-        reads = read_by(view.nodes.find(volume.node_id).description)
-        can_survey = reads >= features.DEFAULT_BACKUPS
+        own_backups, attempt = backups.get(volume.uid, ()), own_attempt(volume, attempts)
+        is_default = defaults.applies(view, volume, own_backups)
+        node_format = read_by(view.nodes.find(volume.node_id).description)
+        can_survey = node_format >= features.DEFAULT_BACKUPS
         if is_default and not can_survey:
             continue
-        if every := timedelta(seconds=defaults.interval_s(view, volume, own)):
-            latest = _latest_in_place(view, volume, [backup for backup in own if backup.is_scheduled], now)
-            if latest is not None:
-                # Two cases are due at once. The age of a redated backup is unknown. And after the restore of one
-                # member of a set, a recovery would take the other members back to that backup's set.
-                is_restored = bool(latest.backup_set) and volume.is_superseded(latest.fresh_at)
-                is_due = is_restored or latest.fresh_at == latest.redated_at
-                due_at = latest.fresh_at if is_due else latest.fresh_at + every
-            elif volume.uid in begun or volume.replacement is not None:
-                due_at = volume.created_at
-            else:
-                due_at = _first_due_at(view, volume, every)
-        elif _needs_another_backup(view, volume, own):
+        if every := timedelta(seconds=defaults.interval_s(view, volume, own_backups)):
+            latest = _latest_in_place(view, volume, [backup for backup in own_backups if backup.is_scheduled], now)
+            due_at = _due_at(view, volume, latest, every, has_had_backup=volume.uid in backed_up_uids)
+        elif _needs_another_backup(view, volume, own_backups):
             latest, due_at, every = None, volume.created_at, timedelta(seconds=defaults.DAY_S)
         else:
             continue
         # After a failure the store may be full, and no task is paused to find that out again.
-        previous = None if _has_failed(attempt) else max(own, key=lambda backup: backup.made_at, default=None)
-        can_join = reads >= features.BACKUP_SETS and sets.can_join(view, volume, own)
+        previous = (
+            None if _has_failed(attempt) else max(own_backups, key=lambda backup: backup.made_at, default=None)
+        )
+        can_join = node_format >= features.BACKUP_SETS and sets.can_join(view, volume, own_backups)
         yield _Scheduled(due_at, volume, every, is_default, latest, previous, can_join, attempt, can_survey)
+
+
+def _due_at(
+    view: View, volume: Volume, latest: Backup | None, every: timedelta, *, has_had_backup: bool
+) -> datetime:
+    """Returns when the next backup of a volume with a schedule is due. A time in the past means at once."""
+    if latest is None:
+        if has_had_backup or volume.replacement is not None:
+            return volume.created_at
+        return _first_due_at(view, volume, every)
+    # After the restore of one member of a set, a recovery would take the other members back to that backup's set.
+    is_restored = bool(latest.backup_set) and volume.is_superseded(latest.fresh_at)
+    # The age of a redated backup is unknown.
+    is_redated = latest.fresh_at == latest.redated_at
+    return latest.fresh_at if is_restored or is_redated else latest.fresh_at + every
 
 
 def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now: datetime) -> Backup | None:
@@ -402,7 +448,7 @@ def _latest_in_place(view: View, volume: Volume, backups: Sequence[Backup], now:
     A backup is out of place if it is not in the volume's S3 store, if it is on the volume's own host although
     there is another host, or if its node is lost.
     """
-    store = volume.settings.backup_to or next((each.name for each in stores_of(view).stores), "")
+    store = volume.settings.backup_to or next((s3_store.name for s3_store in stores_of(view).stores), "")
 
     def is_in_place(repository: Repository) -> bool:
         if store or repository.store:
@@ -448,11 +494,11 @@ def _has_failed(attempt: Operation | None) -> bool:
     return attempt is not None and attempt.state is OperationState.FAILED
 
 
-def _retry_at(view: View, each: _Scheduled, *, is_cheap: bool) -> datetime:
+def _retry_at(view: View, scheduled: _Scheduled, *, is_cheap: bool) -> datetime:
     """Returns the earliest time at which the volume's backup may be tried again after a failed or cancelled
     attempt. Without such an attempt, it is a time in the past.
     """
-    volume, attempt, every = each.volume, each.attempt, each.every
+    volume, attempt, every = scheduled.volume, scheduled.attempt, scheduled.every
     if attempt is None or attempt.state is OperationState.COMPLETED:
         return volume.created_at
     # An earlier retry would pause the task more often than its owner has agreed to. But a node that has gone or
@@ -472,8 +518,10 @@ def _first_due_at(view: View, volume: Volume, every: timedelta) -> datetime:
     A backup from before the application has set up its files would stand for a whole interval. But a volume whose
     tasks never get healthy, or that has no tasks, may still have data.
     """
-    slots = (view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id) for claim in volume.claims)
-    tasks = [task for slot in slots for task in slot if task.is_wanted and not task.status.state.ended]
+    tasks = []
+    for claim in volume.claims:
+        in_slot = view.tasks.by_slot(claim.service_id, claim.slot or volume.node_id)
+        tasks += [task for task in in_slot if task.is_wanted and not task.status.state.ended]
     deadline = volume.created_at + every
     if not tasks or not all(task.is_serving for task in tasks):
         return deadline

@@ -7,7 +7,7 @@
    been pruned, and has had time to report its free space.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -39,23 +39,35 @@ def evicted_backups(view: View, now: datetime) -> list[Backup]:
     On each full node, these are the older half of the backups that another host has too, or else of the default
     backups that their volumes can do without. The spare default backups of their sets go with them.
     """
-    full = [each.id for each in view.nodes.values() if free_bytes(view, each.id) <= FULL_BYTES]
-    if not full:
+    full_node_ids = [node.id for node in view.nodes.values() if free_bytes(view, node.id) <= FULL_BYTES]
+    if not full_node_ids:
         return []
     index = SetIndex(records.existing(view, view.backups.values()))
-    needed = {*_needed(view), *held_backups(view), *(backup.original_id for backup in index.newest())}
+    needed = {*_needed_ids(view), *held_backups(view), *(backup.original_id for backup in index.newest())}
     prunings = latest_operations(view, records.PRUNE)
+
+    def is_spare(backup: Backup) -> bool:
+        return backup.is_default and backup.original_id not in needed
+
     evicted: list[Backup] = []
-    for node_id in (each for each in full if not is_gone(view, each)):
-        here = [b for b in view.backups.values() if b.repository.node_id == node_id and not b.repository.store]
-        ended = (op.updated_at for op in (prunings.get(lock_of(backup)) for backup in here) if op is not None)
-        if any(backup.is_removed for backup in here) or any(now < at + REPORT_WITHIN for at in ended):
+    for node_id in full_node_ids:
+        if is_gone(view, node_id):
             continue
-        spare = also_elsewhere(view, node_id, evicted) or [
-            backup for backup in here if backup.is_default and backup.original_id not in needed
-        ]
+        on_node = [b for b in view.backups.values() if b.repository.node_id == node_id and not b.repository.store]
+        if _awaits_freed_space(on_node, prunings, now):
+            continue
+        spare = also_elsewhere(view, node_id, evicted) or list(filter(is_spare, on_node))
         evicted += sorted(spare, key=lambda backup: backup.made_at)[: (len(spare) + 1) // 2]
-    return evicted + [b for b in index.left_over(evicted) if b.is_default and b.original_id not in needed]
+    return evicted + list(filter(is_spare, index.left_over(evicted)))
+
+
+def _awaits_freed_space(backups: Sequence[Backup], prunings: Mapping[str, Operation], now: datetime) -> bool:
+    """Returns whether the node with these backups may soon report more free space: a removed backup is not pruned
+    yet, or a pruning was active too recently for the node to have reported its effect."""
+    if any(backup.is_removed for backup in backups):
+        return True
+    own_prunings = (prunings.get(lock_of(backup)) for backup in backups)
+    return any(op is not None and now < op.updated_at + REPORT_WITHIN for op in own_prunings)
 
 
 def evict(tx: Transaction) -> None:
@@ -65,12 +77,13 @@ def evict(tx: Transaction) -> None:
     lost: dict[str, list[Backup]] = {}
     evicted = evicted_backups(tx.view, tx.now)[: MAX_CHANGES // 2]
     for backup in evicted:
-        others = [each for each in records.all_copies(tx.view, backup) if each.id != backup.id]
+        others = [copy for copy in records.all_copies(tx.view, backup) if copy.id != backup.id]
         tx.update(records.dropped(backup) if others else replace(backup, is_removed=True))
         if not records.existing(tx.view, others):
             # The rest of a set may be on a host that has room.
             is_full = free_bytes(tx.view, backup.repository.node_id) <= FULL_BYTES
-            lost.setdefault((backup if is_full else evicted[0]).repository.node_id, []).append(backup)
+            full_node_id = backup.repository.node_id if is_full else evicted[0].repository.node_id
+            lost.setdefault(full_node_id, []).append(backup)
     for node_id, backups in lost.items():
         name = tx.view.nodes.display_name(node_id)
         spec = OperationSpec(kind=EVICTION, name=f"backups on {name}", volumes=(node_id,))
@@ -93,7 +106,7 @@ def also_elsewhere(view: View, node_id: str, evicted: Sequence[Backup] = ()) -> 
     return [backup for backup in listed if backup.repository.node_id == node_id and backup.original_id in safe]
 
 
-def _needed(view: View) -> Iterator[str]:
+def _needed_ids(view: View) -> Iterator[str]:
     """Yields the IDs of the backups that no eviction may take: each volume's newest backup, its newest backup that
     would outlast its host, and the backup that it was restored from.
 
@@ -108,11 +121,11 @@ def _needed(view: View) -> Iterator[str]:
     for (uid, _), backups in alike.items():
         volume = volumes.get(uid)
         node_id = volume.node_id if volume is not None else ""
-        yield from _newest(backups)
-        yield from _newest([backup for backup in backups if is_elsewhere(view, backup.repository, node_id)])
+        yield from _newest_ids(backups)
+        yield from _newest_ids([backup for backup in backups if is_elsewhere(view, backup.repository, node_id)])
         if volume is not None and volume.replacement is not None:
             yield volume.replacement.backup_id
 
 
-def _newest(backups: Sequence[Backup]) -> list[str]:
+def _newest_ids(backups: Sequence[Backup]) -> list[str]:
     return [max(backups, key=lambda backup: backup.made_at).original_id] if backups else []

@@ -68,7 +68,8 @@ class StoreInventory:
             if await self._store.update_each(batch, reconcile.carry_out, reason="backups in a store"):
                 raise Unavailable("backups have changed while the store was read")
         if changes:
-            found, gone = sum(each.old is None for each in changes), sum(each.new is None for each in changes)
+            found = sum(change.old is None for change in changes)
+            gone = sum(change.new is None for change in changes)
             log.info("a store differs from the list of backups", found=found, deleted=gone, all=len(changes))
         # The other records are not deleted, as their data may still be on its way to this store.
         own = {backup.id for backup in self.backups()}

@@ -17,7 +17,9 @@ def keep_last_backups(tx: Transaction, volume_id: str) -> None:
         return
     backups = [copy.backup for copy in copies_of(view, volume) if copy.backup is not None]
     in_sets = {backup.id for backup in SetIndex(records.existing(view, view.backups.values())).newest()}
-    for kept in (*backups[:1], *(backup for backup in backups if backup.id in in_sets)):
+    if not backups:
+        return
+    for kept in (backups[0], *(backup for backup in backups if backup.id in in_sets)):
         if kept.expires_with_volume:
             for copy in records.all_copies(view, kept):
                 tx.update(replace(copy, is_default=False, is_for_deployment=False, expires_at=None))

@@ -88,8 +88,9 @@ class BackupLoop(StoreLoop):
         has_changed, self._has_changed = self._has_changed, False
         if schedule.failed_restores(store.view):
             await store.update(_end_failed_restores, reason="failed restore")
-        for uid, name in set(backed_up_successors(store.view)) if has_changed else ():
-            await store.update(partial(continue_as, uid, name), reason="successor")
+        if has_changed:
+            for uid, name in set(backed_up_successors(store.view)):
+                await store.update(partial(continue_as, uid, name), reason="successor")
         has_changed |= await self._follow_gaps(now)
         if (has_changed and retention.expired_backups(store.view)) or retention.past_deployments(store.view, now):
             await store.update(_expire, reason="backup retention")
@@ -202,5 +203,6 @@ def _expire(tx: Transaction) -> None:
 
 
 def _begin_pruning(leader_id: str, tx: Transaction) -> None:
-    for backups in schedule.due_prunings(tx.view, tx.now)[:1]:
+    if due := schedule.due_prunings(tx.view, tx.now):
+        backups = due[0]
         prune.begin(tx, backups, records.nearest_manager(tx.view, backups[0].repository, leader_id))

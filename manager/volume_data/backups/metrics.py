@@ -44,7 +44,9 @@ def backup_metrics(view: View, now_s: float) -> Iterable[GaugeMetricFamily]:
     failed = GaugeMetricFamily("pyswarm_volume_backup_failed", "Whether the latest attempt failed", labels=labels)
     backups = records.by_volume(records.existing(view, tuple(view.backups.values())))
     ended = (op for op in tuple(view.operations.values()) if op.spec.kind == records.BACKUP and op.state.ended)
-    attempts = {each: op for op in sorted(ended, key=lambda op: op.created_at) for each in op.spec.volumes}
+    attempts = {
+        volume_id: op for op in sorted(ended, key=lambda op: op.created_at) for volume_id in op.spec.volumes
+    }
     for volume in tuple(view.volumes.values()):
         own = backups.get(volume.uid, ())
         every_s = defaults.interval_s(view, volume, own)

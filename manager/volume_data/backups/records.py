@@ -194,13 +194,13 @@ def uids_of(operations: Iterable[Operation]) -> set[str]:
     """Returns the ``uid`` of each volume whose backups these unfinished operations use, including all members of
     backup sets.
     """
-    return {each.volume_id for each in repositories_of(operations)}
+    return {repository.volume_id for repository in repositories_of(operations)}
 
 
 def repositories_of(operations: Iterable[Operation]) -> list[Repository]:
     """Returns the repositories that these unfinished operations use."""
     users = (data_of(op, RepositoryUser) for op in operations if op.spec.kind in KINDS)
-    return [each.repository for user in users for each in (user, *user.others)]
+    return [member.repository for user in users for member in (user, *user.others)]
 
 
 def wait_for_pruning(view: View, op: Operation) -> Wait | None:

@@ -71,16 +71,18 @@ def due_batch(view: View, now: datetime, needs: Sequence[room.NeededRoom]) -> Ba
     for uid, backups in records.by_volume(on_one_host(view, now)).items():
         if uid in used or _has_just_failed(attempts.get(lock_of(uid)), now):
             continue
-        is_begun = any(each.copy_of for each in _of_volume(view, uid))
+        has_second_copies = any(backup.copy_of for backup in _of_volume(view, uid))
         for sources in records.by_repository(backups).values():
-            may_wait = is_begun and sources[0].repository.node_id not in leaving
-            due_at = min(
-                each.made_at + (COPY_SCHEDULED_AFTER if may_wait and each.is_scheduled else COPY_AFTER)
-                for each in sources
-            )
+            may_wait = has_second_copies and sources[0].repository.node_id not in leaving
+            due_at = min(_copy_due_at(backup, may_wait=may_wait) for backup in sources)
             if due_at <= now and (batch := _batch(view, sources, reserved_bytes)) is not None:
                 return batch
     return None
+
+
+def _copy_due_at(backup: Backup, *, may_wait: bool) -> datetime:
+    """Returns when a backup is to be copied to a second host. Only a scheduled backup uses ``may_wait``."""
+    return backup.made_at + (COPY_SCHEDULED_AFTER if may_wait and backup.is_scheduled else COPY_AFTER)
 
 
 def on_one_host(view: View, now: datetime) -> list[Backup]:
@@ -90,8 +92,10 @@ def on_one_host(view: View, now: datetime) -> list[Backup]:
     found: list[Backup] = []
     for copies in _on_disks(view):
         counted = [b for b in copies if b.may_be_intact and not is_holder_lost(view, b.repository, now)]
-        if len({each.repository.node_id for each in counted}) < HOSTS:
-            found += [each for each in counted if each.is_good and not is_gone(view, each.repository.node_id)][:1]
+        if len({copy.repository.node_id for copy in counted}) < HOSTS:
+            readable = [copy for copy in counted if copy.is_good and not is_gone(view, copy.repository.node_id)]
+            if readable:
+                found.append(readable[0])
     return found
 
 
@@ -100,7 +104,9 @@ def only_on(view: View, node_id: str, leaving: Set[str] = frozenset()) -> list[B
     found: list[Backup] = []
     for copies in _on_disks(view):
         if not _good_hosts(view, copies) - {node_id, *leaving}:
-            found += [each for each in copies if each.repository.node_id == node_id and each.may_be_intact][:1]
+            on_node = [copy for copy in copies if copy.repository.node_id == node_id and copy.may_be_intact]
+            if on_node:
+                found.append(on_node[0])
     return found
 
 
@@ -123,18 +129,22 @@ def surplus_copies(view: View) -> Iterator[Backup]:
     copies and the copies on further hosts.
     """
     homes, leaving = {volume.uid: volume.node_id for volume in view.volumes.values()}, _leaving(view)
-    groups = _on_disks(view)
-    newest = {each.repository.volume_id: copies for copies in groups for each in copies}
-    for copies in (each for each in groups if len(each) > HOSTS):
+    backups = _on_disks(view)
+    newest = {copy.repository.volume_id: copies for copies in backups for copy in copies}
+    for copies in backups:
+        if len(copies) <= HOSTS:
+            continue
         uid = copies[0].repository.volume_id
-        current = _good_hosts(view, newest[uid])
+        hosts_of_newest = _good_hosts(view, newest[uid])
         ranks = (
-            (each in leaving, each == homes.get(uid), each not in current, each)
-            for each in _good_hosts(view, copies)
+            (node_id in leaving, node_id == homes.get(uid), node_id not in hosts_of_newest, node_id)
+            for node_id in _good_hosts(view, copies)
         )
-        kept = [rank[-1] for rank in sorted(ranks)[:HOSTS]]
-        if len(kept) == HOSTS:
-            yield from (each for each in copies if each.repository.node_id not in kept or not each.may_be_intact)
+        kept_hosts = [node_id for *_, node_id in sorted(ranks)[:HOSTS]]
+        if len(kept_hosts) == HOSTS:
+            yield from (
+                copy for copy in copies if copy.repository.node_id not in kept_hosts or not copy.may_be_intact
+            )
 
 
 def _batch(
@@ -148,13 +158,13 @@ def _batch(
     ``reserved_bytes`` tells how much a copy of some size has to leave free on a node. It is None for a drain,
     whose copies are about to be the only ones.
     """
-    source, own = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
+    source, own_backups = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
     home_ids = {volume.node_id for volume in view.volumes.values() if volume.uid == source.volume_id}
-    stocked = {each.repository for each in own if each.is_good}
+    stocked = {backup.repository for backup in own_backups if backup.is_good}
     leaving, attempts = _leaving(view), latest_operations(view, records.COPY)
 
     def target_on(node: Node) -> Repository:
-        return records.writable(view, Repository(node_id=node.id, volume_id=source.volume_id), own)
+        return records.writable(view, Repository(node_id=node.id, volume_id=source.volume_id), own_backups)
 
     def rank(node: Node) -> tuple[bool | bytes, ...]:
         attempt = attempts.get(lock_of(source.volume_id, node.id))
@@ -171,12 +181,12 @@ def _batch(
     for node in sorted(filter(keeps_backups, others), key=rank):
         target = target_on(node)
         # restic would take a removed copy for the new one, until it is pruned.
-        present = {each.original_id for each in own if each.repository == target}
-        backups = [each for each in reversed(sources) if each.original_id not in present][:MAX_BATCH]
+        present = {backup.original_id for backup in own_backups if backup.repository == target}
+        backups = [backup for backup in reversed(sources) if backup.original_id not in present][:MAX_BATCH]
         if not backups:
             continue
         size_bytes = backups[0].snapshot.size_bytes
-        needed_bytes = sum(each.snapshot.added_bytes for each in backups)
+        needed_bytes = sum(backup.snapshot.added_bytes for backup in backups)
         if target not in stocked:
             needed_bytes = max(needed_bytes, size_bytes)
         if reserved_bytes is not None:
@@ -203,8 +213,8 @@ def _good_hosts(view: View, copies: Sequence[Backup]) -> set[str]:
 
 def _leaving(view: View) -> set[str]:
     """Returns the IDs of the nodes that are drained, or are being drained."""
-    draining = {each for op in unfinished(view) if op.spec.kind == DRAIN for each in op.spec.volumes}
-    return draining | {each.id for each in view.nodes.values() if is_retiring(each)}
+    draining = {node_id for op in unfinished(view) if op.spec.kind == DRAIN for node_id in op.spec.volumes}
+    return draining | {node.id for node in view.nodes.values() if is_retiring(node)}
 
 
 def _has_just_failed(attempt: Operation | None, now: datetime) -> bool:

@@ -23,7 +23,7 @@ from pyswarm.common.errors import FailedPrecondition
 from pyswarm.common.ids import new_id
 from pyswarm.common.services.stop_reasons import HELD
 from pyswarm.common.text import one_line
-from pyswarm.common.types import TaskState, Volume, VolumeSpec
+from pyswarm.common.types import Task, TaskState, Volume, VolumeSpec
 from pyswarm.common.types.backup import Backup, RestoreOrder
 from pyswarm.common.types.backup_store import Repository
 from pyswarm.common.types.operation import Operation, OperationSpec, OperationState, StreamEnd
@@ -108,7 +108,9 @@ def begin(tx: Transaction, planned: ReplacementPlan) -> Operation:
         backup=backup,
         sender=source if isinstance(source, StreamEnd) else None,
     )
-    locked = dict.fromkeys((volume.id, *(volume_id(node.id, each) for each in (name, incoming, kept))))
+    locked = dict.fromkeys(
+        (volume.id, *(volume_id(node.id, locked_name) for locked_name in (name, incoming, kept)))
+    )
     title = on_host(tx.view.nodes.display_name(node.id), name)
     spec = OperationSpec(kind=records.REPLACE, name=title, labels=stack, volumes=tuple(locked))
     running = steps.running_on(tx.view, volume.id)
@@ -162,7 +164,7 @@ def next_step(view: View, op: Operation) -> Run | Wait:
     decide = {
         PREPARING: _prepare,
         RESTORING: _restore,
-        STOPPING: _commit,
+        STOPPING: _check_swap,
         SWAPPING: _swap,
         CLEARING: _clear_standby,
         STARTING: _await_tasks,
@@ -228,7 +230,7 @@ def _restore(view: View, op: Operation, data: _Data, volume: Volume) -> Run | Wa
     return records.wait_for_pruning(view, op) or Run([job], lambda _tx, _results: following)
 
 
-def _commit(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
+def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume) -> Run:
     """Returns the step in which the node checks that it can swap. A replacement by itself can no longer be
     cancelled after that.
     """
@@ -250,7 +252,7 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
     if data.node_id in view.nodes and is_gone(view, data.node_id):
         return Wait(f"{view.nodes.display_name(data.node_id)}, which is down")
 
-    def again(reason: str) -> Operation:
+    def retry(reason: str) -> Operation:
         if data.swap_attempts + 1 >= MAX_SWAP_ATTEMPTS:
             return steps.aborted(op, f"{reason}; nothing was swapped unless volume {data.swap.kept} is new")
         return advanced(op, SWAPPING, replace(data, swap_attempts=data.swap_attempts + 1))
@@ -258,7 +260,7 @@ def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait
     return Run(
         [_order(data, actions.SWAP_REPLACEMENT)],
         lambda tx, results: _swapped(tx, op, data, result_of(actions.SWAP_REPLACEMENT, results[0])),
-        on_error=again,
+        on_error=retry,
     )
 
 
@@ -299,15 +301,16 @@ def _swapped(tx: Transaction, op: Operation, data: _Data, former: FormerData) ->
     )
     # This lock keeps the next round from overwriting the standby.
     locked = (*op.spec.volumes, volume_id(standby_node_id, name)) if standby_node_id else op.spec.volumes
+    kept_ref = ""
+    if former is not FormerData.MISSING:
+        kept_ref = on_host(tx.view.nodes.display_name(data.node_id), data.swap.kept)
     return advanced(
         op,
         CLEARING if standby_node_id else STARTING,
         data,
         spec=replace(op.spec, volumes=tuple(dict.fromkeys(locked))),
         stops=(),
-        result=""
-        if former is FormerData.MISSING
-        else on_host(tx.view.nodes.display_name(data.node_id), data.swap.kept),
+        result=kept_ref,
         warnings=warnings,
     )
 
@@ -384,6 +387,13 @@ def _clear_standby(view: View, op: Operation, data: _Data, volume: Volume) -> Ru
     )
 
 
+def _why_not_started(task: Task) -> str:
+    """Returns what keeps a task from starting, or an empty text if nothing does or only an operation holds it."""
+    if task.waiting_for:
+        return task.waiting_for
+    return "" if task.status.err.startswith(HELD) else task.status.err
+
+
 def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run | Wait:
     """Waits until the volume's tasks run, and then completes the operation. A task that cannot start only causes a
     warning.
@@ -397,7 +407,7 @@ def _await_tasks(view: View, op: Operation, _data: _Data, volume: Volume) -> Run
         # What has failed before the swap says nothing about the new data.
         since = volume.replacement.at if volume.replacement is not None else op.created_at
         tried = [task for task in tasks if task.is_wanted or task.created_at >= since]
-        reasons = (t.waiting_for or ("" if t.status.err.startswith(HELD) else t.status.err) for t in tried)
+        reasons = map(_why_not_started, tried)
         obstacle = "its node is down" if is_gone(view, volume.node_id) else next(filter(None, reasons), "")
         name = f"{claim.service_name}.{wanted[0].slot_name}"
         if not obstacle:

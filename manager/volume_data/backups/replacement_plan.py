@@ -113,7 +113,8 @@ def _node_for(
     group = group_of(view, volume)
     chosen = named or shared
     reasons: list[str] = []
-    for node in candidate_nodes(view, volume) if chosen is None else [chosen]:
+    candidates = candidate_nodes(view, volume) if chosen is None else [chosen]
+    for node in candidates:
         try:
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id:
                 raise FailedPrecondition(_standby_in_the_way(view, volume))
@@ -148,7 +149,11 @@ def require_name_free(view: View, name: str, node_id: str) -> None:
 
 def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
     volume, node = planned.volume, planned.node
-    ref, own, its = on_host(hostname_of(view, other), other.spec.name), volume.settings, other.settings
+    ref, own_settings, other_settings = (
+        on_host(hostname_of(view, other), other.spec.name),
+        volume.settings,
+        other.settings,
+    )
     if other.spec.name == volume.spec.name:
         raise FailedPrecondition(f"{ref} cannot replace a volume of its own name: use a backup of it")
     directory = posixpath.dirname(kept_stem(planned.location, is_mount_point=planned.is_mount_point))
@@ -158,7 +163,9 @@ def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> N
     if other.node_id != node.id:
         command = quoted_command("pyswarm volume move", volume_ref(view, other), view.nodes.ref_of(node.id))
         raise FailedPrecondition(f"{ref} is on another node: run {command} first")
-    if its.standby or tasks_using(view, other):
+    if other_settings.standby or tasks_using(view, other):
         raise FailedPrecondition(f"{ref} is in use or has a standby: use a backup of it")
-    if bool(own.size_bytes) != bool(its.size_bytes) or (own.size_bytes and own.file_system != its.file_system):
+    if bool(own_settings.size_bytes) != bool(other_settings.size_bytes) or (
+        own_settings.size_bytes and own_settings.file_system != other_settings.file_system
+    ):
         raise FailedPrecondition(f"{ref} has another file system than {volume.spec.name}: use a backup of it")

@@ -81,11 +81,11 @@ def begin(
         tx.update(replace(volume, version=present.version))
     else:
         raise AlreadyExists(f"volume {name} already exists: choose another name, or add --replace")
-    # The record of a failed attempt on another node has kept tasks waiting. They now wait for the new record
-    # instead.
-    for other in [] if replaces else tx.view.volumes.named(spec.name):
-        if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
-            tx.delete(other)
+    if not replaces:
+        # The record of a failed attempt on another node has kept tasks waiting. They now wait for the new record.
+        for other in tx.view.volumes.named(spec.name):
+            if other.restore is RestoreState.FAILED and other.spec.name == spec.name:
+                tx.delete(other)
     backup, sender = (source, None) if isinstance(source, Backup) else (None, source)
     repository = backup.repository if backup is not None else Repository()
     volume = volume if replaces else as_restored(tx.view, volume, backup)

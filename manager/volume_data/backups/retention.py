@@ -69,7 +69,10 @@ def expired_backups(view: View) -> list[Backup]:
     gone, or has no schedule, stay.
     """
     expired, index = [], SetIndex(records.existing(view, view.backups.values()))
-    replaced_at = {each.uid: each.replacement.at for each in view.volumes.values() if each.replacement is not None}
+    replaced_at = {}
+    for volume in view.volumes.values():
+        if volume.replacement is not None:
+            replaced_at[volume.uid] = volume.replacement.at
     for volume, own, every_s in _under_retention(view):
         if volume.retention_waits_until is None or len(own) >= _MAX_HELD:
             kept = _kept(view, volume, own) | _kept_in_sets(volume, index, replaced_at)
@@ -91,8 +94,8 @@ def past_deployments(view: View, now: datetime) -> list[Backup]:
     existing = records.existing(view, records.listed(view))
     kept = {*held_backups(view), *(backup.original_id for backup in SetIndex(existing).newest())}
     kept |= {backups[-1].original_id for backups in records.by_volume(existing).values()}
-    kept |= {each.replacement.backup_id for each in view.volumes.values() if each.replacement is not None}
-    old = (each for each in made if now - each.made_at > _RECORDED_WITHIN and each.original_id not in kept)
+    kept |= {volume.replacement.backup_id for volume in view.volumes.values() if volume.replacement is not None}
+    old = (backup for backup in made if now - backup.made_at > _RECORDED_WITHIN and backup.original_id not in kept)
     return records.distinct(view, old)
 
 
@@ -145,7 +148,11 @@ def _kept_in_sets(volume: Volume, index: SetIndex, replaced_at: Mapping[str, dat
         if len(shared[uid]) - len(earlier) <= 1:
             alike[tuple(earlier)] = earlier
     keep = volume.settings.backup_keep
-    return {b.original_id for times in alike.values() for at in kept_times(list(times), keep) for b in times[at]}
+    kept_ids: set[str] = set()
+    for backups_by_time in alike.values():
+        for at in kept_times(list(backups_by_time), keep):
+            kept_ids.update(backup.original_id for backup in backups_by_time[at])
+    return kept_ids
 
 
 def _kept_by_rules(backups: Sequence[Backup], keep: str) -> set[str]:

@@ -124,9 +124,8 @@ def _rooms_for(
     targets = []
     for node in other_hosts(view, volume.node_id):
         spare = [b for b in also_elsewhere(view, node.id, dropped_at_home) if b.repository.volume_id != volume.uid]
-        if (
-            cleared := _cleared(view, _room_in_repository(view, need, node.id), spare, now, extra_bytes)
-        ) is not None:
+        cleared = _cleared(view, _room_in_repository(view, need, node.id), spare, now, extra_bytes)
+        if cleared is not None:
             targets.append(cleared)
     if not targets:
         return []

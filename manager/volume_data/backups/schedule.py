@@ -67,9 +67,11 @@ def must_stay(view: View, volume: Volume) -> bool:
     the volume, which would otherwise get an empty volume.
     """
     attempt, name = latest_operations(view, records.RESTORE).get(volume.id), volume.spec.name
-    return (attempt is not None and bool(attempt.warnings)) or any(
-        any(spec.name == name for spec in named_volumes(task))
-        and not view.volumes.claimed_by(claim_of(task), name)
-        for task in view.tasks.values()
-        if task.is_wanted and task.slot and not task.is_placed
-    )
+    if attempt is not None and attempt.warnings:
+        return True
+    for task in view.tasks.values():
+        is_pending = task.is_wanted and task.slot and not task.is_placed
+        mounts_volume = is_pending and any(spec.name == name for spec in named_volumes(task))
+        if mounts_volume and not view.volumes.claimed_by(claim_of(task), name):
+            return True
+    return False

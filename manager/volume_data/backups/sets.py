@@ -77,13 +77,16 @@ def divided(view: View, volumes: Sequence[Volume]) -> Iterator[list[Volume]]:
     A task whose volumes need a long pause has its own set, so that the rest of its group is not paused for so
     long.
     """
-    slow_ids = {each.id for part in by_writers(view, volumes) if any(map(is_slow, part)) for each in part}
+    slow_ids: set[str] = set()
+    for written in by_writers(view, volumes):
+        if any(map(is_slow, written)):
+            slow_ids.update(volume.id for volume in written)
     groups = Groups(view.services.values(), view.volumes.values()).without_proxies
     first_of_group: dict[str, str] = {}
 
     def keys_of(volume: Volume) -> Iterator[Hashable]:
         if volume.id not in first_of_group:
-            first_of_group.update((each.id, volume.id) for each in groups.of_volume(volume).volumes)
+            first_of_group.update((member.id, volume.id) for member in groups.of_volume(volume).volumes)
         group = () if volume.id in slow_ids else (first_of_group[volume.id],)
         return ((volume.node_id, key) for key in (*group, *writers_of(view, volume)))
 
@@ -152,25 +155,30 @@ class SetIndex:
         """Returns the sets that have a backup of the volume, oldest first. Each is a pair: when it was made, and
         the copies of its remaining backups by the ``uid`` of their volume.
         """
-        found = (
-            (at, {key[0]: self._backups[key] for key in members if key in self._backups})
-            for members, at in sorted(self._sets.get(uid, {}).items(), key=lambda each: each[1])
-        )
-        return [(at, members) for at, members in found if uid in members]
+        found = []
+        for keys, at in sorted(self._sets.get(uid, {}).items(), key=lambda item: item[1]):
+            members = {key[0]: self._backups[key] for key in keys if key in self._backups}
+            if uid in members:
+                found.append((at, members))
+        return found
 
     def newest(self) -> Iterator[Backup]:
         """Yields the backups of each volume's newest set that still has at least two members."""
         for uid in self._sets:
-            for members in [members for _, members in self.of_volume(uid) if len(members) > 1][-1:]:
-                yield from (backup for copies in members.values() for backup in copies)
+            shared = [members for _, members in self.of_volume(uid) if len(members) > 1]
+            if shared:
+                for copies in shared[-1].values():
+                    yield from copies
 
     def left_over(self, removed: Collection[Backup]) -> Iterator[Backup]:
         """Yields the remaining backups that would belong to no complete set any more once the ``removed`` backups
         are gone.
         """
         ids = {backup.id for backup in removed}
-        gone = {key for key, copies in self._backups.items() if all(each.id in ids for each in copies)}
+        gone = {key for key, copies in self._backups.items() if all(copy.id in ids for copy in copies)}
         for key in self._backups.keys() - gone:
-            own = [each for each in self._sets.get(key[0], ()) if key in each and each <= self._backups.keys()]
-            if own and not any(map(gone.isdisjoint, own)):
-                yield from (each for each in self._backups[key] if each.id not in ids)
+            complete_sets = [
+                keys for keys in self._sets.get(key[0], ()) if key in keys and keys <= self._backups.keys()
+            ]
+            if complete_sets and not any(map(gone.isdisjoint, complete_sets)):
+                yield from (copy for copy in self._backups[key] if copy.id not in ids)

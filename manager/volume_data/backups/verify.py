@@ -39,8 +39,8 @@ def begin(tx: Transaction, backup: Backup, node_id: str) -> Operation:
     The operation fails if a copy is damaged.
     """
     spec = OperationSpec(kind=records.VERIFY, name=f"backup {backup.original_id[:12]}", labels=backup.spec.labels)
-    others = (each for each in records.all_copies(tx.view, backup) if each.id != backup.id)
-    later = tuple(each for each in others if records.is_reachable(tx.view, each.repository))
+    others = (copy for copy in records.all_copies(tx.view, backup) if copy.id != backup.id)
+    later = tuple(copy for copy in others if records.is_reachable(tx.view, copy.repository))
     data = _Data(repository=backup.repository, backup=backup, node_id=node_id, later=later)
     return steps.begin(tx, spec, data, "reading")
 
@@ -61,7 +61,7 @@ def begin_in_background(tx: Transaction, check: damage.BackupCheck, leader_id: s
         backup=backup,
         node_id=records.nearest_manager(tx.view, repository, leader_id),
         parts=check.parts,
-        checked_parts=max(each.checked_parts for each in records.in_repository(tx.view, repository)),
+        checked_parts=max(stored.checked_parts for stored in records.in_repository(tx.view, repository)),
     )
     return steps.begin(tx, spec, data, "reading")
 
@@ -85,7 +85,10 @@ def next_step(view: View, op: Operation) -> Run | Wait:
 
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         finding = one_line(results[0].decode(errors="replace"), _MAX_FINDING_CHARS)
-        (_note_part if data.parts else _note_backup)(tx, data, finding)
+        if data.parts:
+            _note_part(tx, data, finding)
+        else:
+            _note_backup(tx, data, finding)
         findings = (*data.findings, finding) if finding else data.findings
         if finding:
             damage.mark_suspects(tx)
@@ -129,11 +132,12 @@ def _note_part(tx: Transaction, data: _Data, finding: str) -> None:
     """
     earlier = [b for b in records.in_repository(tx.view, data.repository) if b.state is BackupState.GOOD]
     if finding:
-        for backup in earlier[-1:]:
-            tx.update(damage.marked(backup, BackupState.SUSPECT, tx.now))
+        if earlier:
+            tx.update(damage.marked(earlier[-1], BackupState.SUSPECT, tx.now))
         return
     # The check is noted on many backups, as retention may remove any of them before the next check.
-    for backup in [each for each in earlier if each.made_at <= data.backup.made_at][-(MAX_CHANGES - 1) :]:
+    covered = [backup for backup in earlier if backup.made_at <= data.backup.made_at]
+    for backup in covered[-(MAX_CHANGES - 1) :]:
         verified_at = tx.now if data.parts == 1 else backup.verified_at
         checked_parts = data.checked_parts + 1
         tx.update(replace(backup, checked_at=tx.now, checked_parts=checked_parts, verified_at=verified_at))

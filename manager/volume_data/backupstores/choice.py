@@ -60,7 +60,7 @@ def choose_repository(
     stored_bytes = {}
     if previous is not None:
         copies = (b for b in view.backups.values() if b.original_id == previous.original_id and b.is_good)
-        stored_bytes = {each.repository.node_id: each.snapshot.size_bytes for each in (previous, *copies)}
+        stored_bytes = {copy.repository.node_id: copy.snapshot.size_bytes for copy in (previous, *copies)}
 
     def has_room(node_id: str) -> bool:
         return free_bytes(view, node_id) > max(size_bytes - stored_bytes.get(node_id, 0), 0)

@@ -59,24 +59,24 @@ def plan(view: View, volume: Volume, now: datetime) -> FailoverPlan:
     """Returns what a failover of the volume and its group would do, for the user to confirm. Raises
     FailedPrecondition if no failover is possible.
     """
-    if waiting := _waiting(view, volume, now):
+    if waiting := _waiting_for_standby(view, volume, now):
         return FailoverPlan(
             source=hostname_of(view, volume),
             target=view.nodes.display_name(volume.replication.any_standby_id),
             source_is_up=True,
-            volumes=tuple(FailoverVolume(name=each.spec.name, is_synchronous=True) for each in waiting),
+            volumes=tuple(FailoverVolume(name=member.spec.name, is_synchronous=True) for member in waiting),
             stays=True,
             token=token_of(volume, volume.node_id),
         )
-    group, target = _checked(view, volume)
-    volumes = _promoted(view, group, volume)
+    group, target = _group_and_target(view, volume)
+    volumes = _volumes_to_promote(view, group, volume)
     return FailoverPlan(
         source=hostname_of(view, volume),
         target=target.description.hostname,
         source_is_up=not is_gone(view, volume.node_id),
-        volumes=tuple(_described(each, now) for each in volumes),
+        volumes=tuple(_described(member, now) for member in volumes),
         obstacle=TargetCapacity(view, [target]).obstacle(group, target.id),
-        token=token_of(volume, target.id, [each.id for each in volumes if has_current_standby(each)]),
+        token=token_of(volume, target.id, [member.id for member in volumes if has_current_standby(member)]),
     )
 
 
@@ -89,12 +89,12 @@ def _described(volume: Volume, now: datetime) -> FailoverVolume:
     return FailoverVolume(name=name, age_s=since_s, is_synchronous=True, is_current=has_current_standby(volume))
 
 
-def _waiting(view: View, volume: Volume, now: datetime) -> list[Volume]:
+def _waiting_for_standby(view: View, volume: Volume, now: datetime) -> list[Volume]:
     """Returns the volumes of the group that wait in vain on their own host for their synchronous standby. Empty
     unless ``volume`` is one of them.
     """
     together = group_of(view, volume).beside_first if switchover.waits_for_standby(view, volume, now) else ()
-    return [each for each in together if switchover.waits_for_standby(view, each, now)]
+    return [member for member in together if switchover.waits_for_standby(view, member, now)]
 
 
 def token_of(volume: Volume, target_id: str, current_ids: Iterable[str] = ()) -> str:
@@ -113,45 +113,47 @@ def begin(tx: Transaction, object_id: str, token: str) -> Operation:
     if token not in ("", found.token):
         raise FailedPrecondition(f"volume {volume.spec.name} or its standby has moved meanwhile: try again")
     if found.stays:
-        return _stay(tx, volume)
-    group, target = _checked(tx.view, volume)
-    volumes = _promoted(tx.view, group, volume)
-    if all(each.is_current for each in found.volumes) and all(switchover.is_working(tx.view, v) for v in volumes):
+        return _begin_on_own_host(tx, volume)
+    group, target = _group_and_target(tx.view, volume)
+    volumes = _volumes_to_promote(tx.view, group, volume)
+    if all(member.is_current for member in found.volumes) and all(
+        switchover.is_working(tx.view, v) for v in volumes
+    ):
         # Without a clean unmount, writes that were not flushed would be lost for nothing.
         return move.begin(tx, volume, target)
-    ids = tuple(each.id for each in volumes)
+    ids = tuple(member.id for member in volumes)
     spec = OperationSpec(
         kind=KIND,
         name=on_host(found.source, volume.spec.name),
         labels=volume.spec.labels,
-        volumes=(*ids, *(volume_id(target.id, each.spec.name) for each in volumes)),
+        volumes=(*ids, *(volume_id(target.id, member.spec.name) for member in volumes)),
     )
-    synchronous = [each for each in volumes if each.is_on_drbd]
-    copied_ids = tuple(each.id for each in volumes if not each.is_on_drbd)
-    state = _Failover(target.id, copied_ids, synchronous_ids=tuple(each.id for each in synchronous))
+    synchronous = [member for member in volumes if member.is_on_drbd]
+    copied_ids = tuple(member.id for member in volumes if not member.is_on_drbd)
+    state = _Failover(target.id, copied_ids, synchronous_ids=tuple(member.id for member in synchronous))
     op = steps.begin(tx, spec, state, f"promoting the copy on {found.target}", preempt=True)
-    for each in synchronous:
-        switchover.request(tx, each, Intent.TAKE_OVER if has_current_standby(each) else Intent.FORCE)
+    for member in synchronous:
+        switchover.request(tx, member, Intent.TAKE_OVER if has_current_standby(member) else Intent.FORCE)
     target_ref = tx.view.nodes.ref_of(target.id)
     warnings = tuple(
-        f"volume {each.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
-        f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, each), target_ref)}"
-        for each in group.beside_first
-        if each.id not in ids and not each.is_missing
+        f"volume {member.spec.name} has no standby on {found.target} and stays on {found.source}: tasks that need "
+        f"both wait for {quoted_command('pyswarm volume move', volume_ref(tx.view, member), target_ref)}"
+        for member in group.beside_first
+        if member.id not in ids and not member.is_missing
     )
     tx.update(replace(op, is_committed=True, warnings=warnings))
     return tx.view.operations.find(op.id)
 
 
-def _stay(tx: Transaction, volume: Volume) -> Operation:
+def _begin_on_own_host(tx: Transaction, volume: Volume) -> Operation:
     """Starts the failover in which the volume's own host continues without the standby that it has waited for."""
-    volumes, hostname = _waiting(tx.view, volume, tx.now), hostname_of(tx.view, volume)
-    ids = tuple(each.id for each in volumes)
+    volumes, hostname = _waiting_for_standby(tx.view, volume, tx.now), hostname_of(tx.view, volume)
+    ids = tuple(member.id for member in volumes)
     spec = OperationSpec(
         kind=KIND, name=on_host(hostname, volume.spec.name), labels=volume.spec.labels, volumes=ids
     )
-    for each in volumes:
-        switchover.keep(tx, each)
+    for member in volumes:
+        switchover.keep(tx, member)
     op = steps.begin(tx, spec, _Failover(volume.node_id, ()), f"continuing on {hostname}", preempt=True)
     tx.update(replace(op, is_committed=True))
     return tx.view.operations.find(op.id)
@@ -196,34 +198,34 @@ def _volume(view: View, object_id: str) -> Volume:
     return volume
 
 
-def _checked(view: View, volume: Volume) -> tuple[Group, Node]:
+def _group_and_target(view: View, volume: Volume) -> tuple[Group, Node]:
     """Returns the group that fails over with the volume, and the node that gets it. Raises FailedPrecondition if
     the failover is not possible.
     """
     group, name = group_of(view, volume), volume.spec.name
-    target_id = _copy_node(volume)
+    target_id = _target_id_of(volume)
     if not target_id:
         raise FailedPrecondition(_no_standby(volume))
     target = view.nodes.get(target_id)
     if target is None or target.status.is_away:
         where = f"{target.description.hostname}, which is down" if target else "a node that was removed"
         raise FailedPrecondition(f"the standby of volume {name} is on {where}: bring it back or restore a backup")
-    for each in _promoted(view, group, volume):
-        if (op := steps.running_on(view, each.id)) is not None and op.spec.kind == KIND:
+    for member in _volumes_to_promote(view, group, volume):
+        if (op := steps.running_on(view, member.id)) is not None and op.spec.kind == KIND:
             raise FailedPrecondition(f"the {steps.title(op)} is in progress")
-        if _copy_node(each) != target_id:
+        if _target_id_of(member) != target_id:
             raise FailedPrecondition(
-                f"volume {each.spec.name} is used together with {name}, but has no standby on "
-                f"{target.description.hostname}: {_remedy(view, each)}"
+                f"volume {member.spec.name} is used together with {name}, but has no standby on "
+                f"{target.description.hostname}: {_remedy(view, member)}"
             )
-        _require_movable(view, each, target_id)
-        if each.is_on_drbd:
-            switchover.require_promotable(view, each)
+        _require_movable(view, member, target_id)
+        if member.is_on_drbd:
+            switchover.require_promotable(view, member)
     require_open(group, target)
     return group, target
 
 
-def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
+def _volumes_to_promote(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
     """Returns the volumes that fail over, which usually are all that the group has on the volume's node.
 
     If that node is up, but has lost this volume or has an earlier epoch of it, the volumes without a copy on the
@@ -231,7 +233,7 @@ def _promoted(view: View, group: Group, volume: Volume) -> Sequence[Volume]:
     """
     if is_gone(view, volume.node_id) or not (volume.is_missing or volume.replication.newer_node_id):
         return group.beside_first
-    return [each for each in group.beside_first if _copy_node(each) == _copy_node(volume)]
+    return [member for member in group.beside_first if _target_id_of(member) == _target_id_of(volume)]
 
 
 def _remedy(view: View, volume: Volume) -> str:
@@ -257,7 +259,7 @@ def _require_movable(view: View, volume: Volume, target_id: str) -> None:
         )
 
 
-def _copy_node(volume: Volume) -> str:
+def _target_id_of(volume: Volume) -> str:
     """Returns the ID of the node that a failover would give the volume to: the node with a later epoch, or else
     the standby's node. Empty if there is neither.
     """

@@ -81,24 +81,27 @@ class JobRunner:
         given again with a higher ``sequence``. When this call is cancelled or fails, the jobs continue until they
         are replaced or their lease ends.
         """
-        follows = [
+        pollers = [
             asyncio.ensure_future(self._follow(order, key, sequence, position, on_status, unreachable_s))
             for position, order in enumerate(orders)
         ]
-        if not follows:
+        if not pollers:
             return []
         try:
-            done, pending = await asyncio.wait(follows, return_when=asyncio.FIRST_EXCEPTION)
+            done, pending = await asyncio.wait(pollers, return_when=asyncio.FIRST_EXCEPTION)
             if pending:
-                done, _ = await asyncio.wait(follows, timeout=EXPLANATION_S)
-            errors = [error for each in follows if each in done and (error := each.exception()) is not None]
+                done, _ = await asyncio.wait(pollers, timeout=EXPLANATION_S)
+            errors = []
+            for poller in pollers:
+                if poller in done and (error := poller.exception()) is not None:
+                    errors.append(error)
             if errors:
                 raise min(errors, key=lambda error: isinstance(error, Unavailable))
-            return [each.result() for each in follows]
+            return [poller.result() for poller in pollers]
         finally:
-            for each in follows:
-                each.cancel()
-            await asyncio.gather(*follows, return_exceptions=True)
+            for poller in pollers:
+                poller.cancel()
+            await asyncio.gather(*pollers, return_exceptions=True)
 
     async def _follow(
         self, order: Order, key: str, sequence: int, position: int, on_status: OnStatus, unreachable_s: float

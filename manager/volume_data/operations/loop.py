@@ -210,7 +210,7 @@ class OperationLoop(StoreLoop):
 
     async def _stop_tasks(self, op: Operation) -> None:
         began_s = self.clock.monotonic()
-        while tasks := _unstopped(self.store.view, op):
+        while tasks := _tasks_to_stop(self.store.view, op):
             if any(task.is_wanted for task in tasks):
                 await self.store.update(lambda tx: _stop(tx, op), reason=steps.title(op))
             name = f"task {tasks[0].service_name}.{tasks[0].slot_name}"
@@ -238,10 +238,10 @@ class OperationLoop(StoreLoop):
             Order.of(node_id, actions.NOTHING, None)
             for node_id in sorted(busy - {order.node_id for order in orders})
         ]
-        warnings += filter(None, await asyncio.gather(*(self._attempt(op, order) for order in orders)))
+        warnings += filter(None, await asyncio.gather(*(self._run_cleanup_order(op, order) for order in orders)))
         await self._save(op, lambda tx: _cleaned_up(tx, op, warnings))
 
-    async def _attempt(self, op: Operation, order: Order) -> str:
+    async def _run_cleanup_order(self, op: Operation, order: Order) -> str:
         """Runs one order of the cleanup. Returns a warning if that may have left data behind, and else an empty
         text.
         """
@@ -259,13 +259,15 @@ def _is_current(view: View, op: Operation) -> bool:
     return present is not None and present.version == op.version
 
 
-def _unstopped(view: View, op: Operation) -> list[Task]:
+def _tasks_to_stop(view: View, op: Operation) -> list[Task]:
     volumes = (view.volumes.get(volume_id) for volume_id in op.stops)
     return [task for volume in volumes if volume is not None for task in tasks_using(view, volume)]
 
 
 def _stop(tx: Transaction, op: Operation) -> None:
-    for task in _unstopped(tx.view, op) if _is_current(tx.view, op) else ():
+    if not _is_current(tx.view, op):
+        return
+    for task in _tasks_to_stop(tx.view, op):
         replace_tasks(tx, task.service_id, task.slot, task.node_id, op.spec.kind + OF_ITS_VOLUME)
 
 

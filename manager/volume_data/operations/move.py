@@ -80,7 +80,7 @@ class VolumeMove(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def names(self) -> list[str]:
         """The names of all volumes and paths that move."""
-        return [*(each.name for each in self.volumes), *self.synchronous, *self.inner]
+        return [*(moved.name for moved in self.volumes), *self.synchronous, *self.inner]
 
 
 def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Operation:
@@ -89,16 +89,16 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
     """
     group = group_of(tx.view, volume)
     volumes = group.beside_first
-    for each in volumes:
-        steps.require_idle(tx.view, each.id)
+    for member in volumes:
+        steps.require_idle(tx.view, member.id)
     require_movable(tx.view, group)
     require_target(tx.view, group, target)
     switchover.require_movable(tx.view, volumes, target)
     copied, synchronous = [v for v in volumes if not v.is_on_drbd], [v for v in volumes if v.is_on_drbd]
-    for each in copied:
-        tx.update(replace(each, uid=each.uid or new_id()))
+    for member in copied:
+        tx.update(replace(member, uid=member.uid or new_id()))
     switchover.aim_at(tx, synchronous, target.id)
-    names, source = [each.spec.name for each in volumes], tx.view.nodes.display_name(volume.node_id)
+    names, source = [member.spec.name for member in volumes], tx.view.nodes.display_name(volume.node_id)
     spec = OperationSpec(
         kind="move",
         name=f"{on_host(source, ','.join(names))} to {tx.view.nodes.display_name(target.id)}",
@@ -110,9 +110,9 @@ def begin(tx: Transaction, volume: Volume, target: Node, parent: str = "") -> Op
     move = VolumeMove(
         source_id=volume.node_id,
         target_id=target.id,
-        volumes=tuple(_as_asked(each) for each in copied if each.spec.name not in inner),
+        volumes=tuple(_as_asked(member) for member in copied if member.spec.name not in inner),
         inner=inner,
-        synchronous=tuple(each.spec.name for each in synchronous),
+        synchronous=tuple(member.spec.name for member in synchronous),
     )
     return steps.begin(tx, spec, move, CATCHING_UP if synchronous else MEASURING)
 
@@ -145,7 +145,7 @@ def cleanup(view: View, op: Operation) -> Sequence[Order]:
     """
     move = steps.data_of(op, VolumeMove)
     has_copies = move.volumes and op.step not in (CATCHING_UP, MEASURING)
-    return [_about_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
+    return [_order_for_all(move.target_id, actions.DISCARD_MOVE, move)] if has_copies else []
 
 
 def needs_another_round(rounds: Sequence[int]) -> bool:
@@ -156,7 +156,7 @@ def needs_another_round(rounds: Sequence[int]) -> bool:
     return rounds[-1] > SMALL_ROUND_BYTES and is_shrinking and len(rounds) < MAX_ROUNDS
 
 
-def _about_all(node_id: str, action: actions.JobKind[actions.MovedVolumes, Any], move: VolumeMove) -> Order:
+def _order_for_all(node_id: str, action: actions.JobKind[actions.MovedVolumes, Any], move: VolumeMove) -> Order:
     return Order.of(node_id, action, move.volumes)
 
 
@@ -171,7 +171,7 @@ def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         if move.volumes:
             return advanced(op, MEASURING)
-        return advanced(op, STOPPING, stops=tuple(volume.id for volume in _unchanged(tx.view, move)))
+        return advanced(op, STOPPING, stops=tuple(volume.id for volume in _checked_sources(tx.view, move)))
 
     volumes = [_source(view, move, name) for name in move.synchronous]
     return switchover.wait_until_current(view, volumes, move.target_id, op.created_at) or Run((), then)
@@ -179,7 +179,7 @@ def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
 
 def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
-        volumes = [volume for volume in _unchanged(tx.view, move) if volume.spec.name in move.synchronous]
+        volumes = [volume for volume in _checked_sources(tx.view, move) if volume.spec.name in move.synchronous]
         if switchover.wait_until_current(tx.view, volumes, move.target_id, op.created_at):
             raise FailedPrecondition("the standby has fallen behind meanwhile: try again")
         for volume in volumes:
@@ -206,26 +206,26 @@ def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
 def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         found = result_of(actions.MEASURE_MOVE, results[0])
-        if [each.name for each in found] != [each.name for each in move.volumes]:
+        if [moved.name for moved in found] != [moved.name for moved in move.volumes]:
             raise FailedPrecondition("the source has described other volumes")
-        # The source is not trusted with what decides about access: labels name the stack, options a device.
-        sources = [_source(tx.view, move, each.name) for each in found]
-        volumes = tuple(
-            replace(
-                each,
-                labels=v.spec.labels,
-                options={} if each.size_bytes else _quota(each),
-                mount_point=v.mount_point,
+        volumes = tuple(_with_trusted_fields(moved, _source(tx.view, move, moved.name)) for moved in found)
+        for moved in volumes:
+            volume = _source(tx.view, move, moved.name)
+            settings = replace(
+                volume.settings, size_bytes=moved.size_bytes, file_system=moved.file_system or BTRFS
             )
-            for each, v in zip(found, sources, strict=True)
-        )
-        for each in volumes:
-            volume = _source(tx.view, move, each.name)
-            settings = replace(volume.settings, size_bytes=each.size_bytes, file_system=each.file_system or BTRFS)
             tx.update(replace(volume, settings=settings))
         return advanced(op, PREPARING, replace(move, volumes=volumes))
 
-    return Run([_about_all(move.source_id, actions.MEASURE_MOVE, move)], then)
+    return Run([_order_for_all(move.source_id, actions.MEASURE_MOVE, move)], then)
+
+
+def _with_trusted_fields(moved: MovedVolume, record: Volume) -> MovedVolume:
+    """Returns the source node's description of a volume with the record's labels and mount point, and with no
+    option but a quota. That node is not trusted with what decides about access: labels name the stack, and options
+    may name a device."""
+    options = {} if moved.size_bytes else _quota(moved)
+    return replace(moved, labels=record.spec.labels, options=options, mount_point=record.mount_point)
 
 
 def _quota(moved: MovedVolume) -> dict[str, str]:
@@ -237,7 +237,7 @@ def _quota(moved: MovedVolume) -> dict[str, str]:
 
 def _prepare(view: View, op: Operation, move: VolumeMove) -> Run:
     return making_room(view, op, move.target_id, move.names) or Run(
-        [_about_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
+        [_order_for_all(move.target_id, actions.PREPARE_MOVE, move)], lambda _tx, _results: advanced(op, COPYING)
     )
 
 
@@ -261,7 +261,7 @@ def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
         rounds = (*move.rounds[:-1], move.rounds[-1] + sent)
         if move.position + 1 < len(move.volumes):
             return advanced(op, op.step, replace(move, position=move.position + 1, rounds=rounds))
-        volumes = _unchanged(tx.view, move)
+        volumes = _checked_sources(tx.view, move)
         next_round = replace(move, position=0, rounds=(*rounds, 0))
         if is_last:
             return advanced(
@@ -270,13 +270,15 @@ def _copy(view: View, op: Operation, move: VolumeMove) -> Run:
         if needs_another_round(rounds):
             return advanced(op, COPYING, next_round)
         # The files of a path with a record of its own are copied with the path that contains it.
-        inner = [each for volume in volumes for each in recorded_inside(tx.view, move.source_id, volume.spec.name)]
+        inner = []
+        for volume in volumes:
+            inner += recorded_inside(tx.view, move.source_id, volume.spec.name)
         return advanced(op, FINISHING, next_round, stops=tuple(dict.fromkeys(v.id for v in (*volumes, *inner))))
 
     return Run(orders, then)
 
 
-def _unchanged(view: View, move: VolumeMove) -> list[Volume]:
+def _checked_sources(view: View, move: VolumeMove) -> list[Volume]:
     """Returns the source volumes of a move. Raises FailedPrecondition if they can no longer move as planned, as
     when their tasks could not follow them.
     """
@@ -308,7 +310,7 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
             epochs[moved.name] = result_of(actions.PROMOTE_REPLICA, results[0])
         if move.position + 1 < len(move.volumes):
             return advanced(op, SWITCHING, replace(move, position=move.position + 1, epochs=epochs))
-        for name in (*move.inner, *(each.name for each in move.volumes)):
+        for name in (*move.inner, *(copied.name for copied in move.volumes)):
             _switch(tx, _source(tx.view, move, name), move.target_id, epochs.get(name, 0))
         # Tasks that share only a network namespace with the volumes' tasks have run until now.
         for slot in group_of(tx.view, tx.view.volumes.find(volume_id(move.target_id, moved.name))).slots:
@@ -335,7 +337,8 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
     """
     copies = (view.volumes.get(volume_id(move.target_id, name)) for name in move.names)
     warnings, has_started = [], False
-    for slot in sorted({slot for volume in copies if volume is not None for slot in group_of(view, volume).slots}):
+    slots = {slot for volume in copies if volume is not None for slot in group_of(view, volume).slots}
+    for slot in sorted(slots):
         tasks = [t for t in view.tasks.by_slot(*slot) if t.node_id != move.source_id]
         tasks = [t for t in tasks if t.is_wanted or t.created_at >= op.created_at]
         if any(t.status.state in _STARTED for t in tasks):
@@ -345,7 +348,9 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
             continue
         name = f"{tasks[0].service_name}.{tasks[0].slot_name}"
         obstacle = (
-            "its node is down" if is_gone(view, move.target_id) else next(filter(None, map(_why, tasks)), "")
+            "its node is down"
+            if is_gone(view, move.target_id)
+            else next(filter(None, map(_why_not_started, tasks)), "")
         )
         if not obstacle:
             return Wait(f"task {name}")
@@ -354,26 +359,28 @@ def _await_tasks(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
             f"{quoted_command('pyswarm service why', tasks[0].service_name)}"
         )
 
-    def lost(reason: str) -> Operation:
+    def on_unusable_copy(reason: str) -> Operation:
         old = on_host(view.nodes.display_name(move.source_id), move.volumes[0].name)
         return steps.aborted(op, f"the copy cannot be used ({reason}); {old} was kept, see 'pyswarm volume ls'")
 
     # A task that has started proves that the copies are still there. Without its target, the source stays anyway.
     needs_check = bool(move.volumes) and not has_started and not is_gone(view, move.target_id)
-    there = replace(move, volumes=tuple(replace(each, mount_point="") for each in move.volumes))
+    on_target = replace(move, volumes=tuple(replace(moved, mount_point="") for moved in move.volumes))
     return Run(
-        [_about_all(move.target_id, actions.MEASURE_MOVE, there)] if needs_check else (),
+        [_order_for_all(move.target_id, actions.MEASURE_MOVE, on_target)] if needs_check else (),
         lambda _tx, _results: advanced(op, REMOVING, warnings=(*op.warnings, *warnings)),
-        on_error=lost,
+        on_error=on_unusable_copy,
     )
 
 
 _STARTED = (TaskState.RUNNING, TaskState.COMPLETE)
 
 
-def _why(task: Task) -> str:
+def _why_not_started(task: Task) -> str:
     """Returns what keeps a task from starting, or an empty text if nothing does or only an operation holds it."""
-    return task.waiting_for or ("" if HELD in task.status.err else task.status.err)
+    if task.waiting_for:
+        return task.waiting_for
+    return "" if HELD in task.status.err else task.status.err
 
 
 def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
@@ -381,9 +388,9 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
     completes with a warning.
     """
     source, target = view.nodes.display_name(move.source_id), view.nodes.display_name(move.target_id)
-    removed = replace(move, volumes=tuple(each for each in move.volumes if not is_path(each.name)))
+    removed = replace(move, volumes=tuple(moved for moved in move.volumes if not is_path(moved.name)))
     names = [moved.name for moved in removed.volumes]
-    left = (on_host(source, each.name) for each in move.volumes if is_path(each.name))
+    left = (on_host(source, moved.name) for moved in move.volumes if is_path(moved.name))
     op = replace(op, warnings=(*op.warnings, *(f"{ref} is outdated now, and was not deleted" for ref in left)))
     done = steps.completed(op, on_host(target, move.names[0]))
     if not names:
@@ -400,7 +407,7 @@ def _remove_source(view: View, op: Operation, move: VolumeMove) -> Run:
     if any(volume_id(move.source_id, name) in view.volumes for name in names):
         return Run((), lambda _tx, _results: kept("another task uses it"))
     orders = [
-        _about_all(move.source_id, actions.REMOVE_MOVED, removed),
-        _about_all(move.target_id, actions.DISCARD_MOVE, move),
+        _order_for_all(move.source_id, actions.REMOVE_MOVED, removed),
+        _order_for_all(move.target_id, actions.DISCARD_MOVE, move),
     ]
     return Run(orders, lambda _tx, _results: done, on_error=kept)

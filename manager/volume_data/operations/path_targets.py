@@ -71,7 +71,9 @@ def note_inner_copies(tx: Transaction, former: Volume, node_id: str) -> None:
     """Records an outdated copy on the node for each recorded path that lies inside the path ``former``. Call it
     when ``former`` gets to that node, as it takes their files along.
     """
-    for inner in recorded_inside(tx.view, former.node_id, former.spec.name) if is_path(former.spec.name) else ():
+    if not is_path(former.spec.name):
+        return
+    for inner in recorded_inside(tx.view, former.node_id, former.spec.name):
         copy = OutdatedCopy(node_id=node_id, epoch=inner.replication.epoch, seen_at=tx.now)
-        others = (each for each in inner.outdated if each.node_id != node_id)
+        others = (outdated for outdated in inner.outdated if outdated.node_id != node_id)
         tx.update(replace(inner, outdated=(*others, copy)[-MAX_REMEMBERED:]))

@@ -71,7 +71,9 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         raise FailedPrecondition("the volume's standby was changed again")
     status, hostname = volume.replication.sync_status, hostname_of(view, volume)
     condition = status.condition if status is not None else Condition.PENDING
-    if condition is Condition.CURRENT if change.is_synchronous else status is None and not volume.is_on_drbd:
+    is_ordinary = status is None and not volume.is_on_drbd
+    is_done = condition is Condition.CURRENT if change.is_synchronous else is_ordinary
+    if is_done:
         return Run((), lambda _tx, _results: steps.completed(op))
     is_stuck = condition not in _PASSING and (change.is_synchronous or condition not in _OF_STANDBY)
     if is_stuck or (is_gone(view, volume.node_id) and condition is Condition.PENDING):
@@ -80,7 +82,9 @@ def next_step(view: View, op: Operation) -> Run | Wait:
         raise FailedPrecondition(f"{what}; the setting stays, and 'pyswarm status' says what to do")
     if status is not None and condition is Condition.RESYNCHRONIZING:
         return Wait(f"the copy: {human_bytes(status.out_of_sync_bytes)} left to send")
-    return Wait((status.detail if status is not None and condition is Condition.PENDING else "") or "its hosts")
+    if status is not None and condition is Condition.PENDING and status.detail:
+        return Wait(status.detail)
+    return Wait("its hosts")
 
 
 def cleanup(_view: View, _op: Operation) -> Sequence[Order]:

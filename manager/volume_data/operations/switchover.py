@@ -65,8 +65,8 @@ def require_movable(view: View, volumes: Sequence[Volume], target: Node) -> None
             )
         if standby_id(volume) == target.id and condition is Condition.STANDBY_ERROR:
             raise FailedPrecondition(_standby_error(view, volume))
-    new = [each for each in volumes if each.is_on_drbd and standby_id(each) != target.id]
-    if new and (reason := why_incapable(target) or why_no_room(target, [each.settings for each in new])):
+    new = [volume for volume in volumes if volume.is_on_drbd and standby_id(volume) != target.id]
+    if new and (reason := why_incapable(target) or why_no_room(target, [volume.settings for volume in new])):
         raise FailedPrecondition(
             f"{view.nodes.display_name(target.id)} cannot get volume {new[0].spec.name}: {reason}"
         )

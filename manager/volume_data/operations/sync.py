@@ -49,9 +49,8 @@ def next_step(_view: View, op: Operation) -> Run:
             return steps.advanced(op, _WRITING, stops=op.spec.volumes, is_committed=True)
         return steps.completed(op, "nothing was written: the volume has changed" if results[0] else "")
 
-    return Run(
-        [_order(op, actions.RECEIVE_EDITS) if op.step == _RECEIVING else _order(op, actions.WRITE_EDITS)], then
-    )
+    order = _order(op, actions.RECEIVE_EDITS) if op.step == _RECEIVING else _order(op, actions.WRITE_EDITS)
+    return Run([order], then)
 
 
 def cleanup(_view: View, op: Operation) -> Sequence[Order]:

@@ -63,8 +63,10 @@ class TargetCapacity:
     def schedule(self, tasks: Iterable[Task], groups: Groups, now_s: float) -> list[TaskPlacement]:
         """Places tasks without data in the simulation as the scheduler would, and returns their placements."""
         self._snapshot.groups = GroupNodes(groups, self._view.nodes.get)
-        placements = [each for each in plan_placements(tasks, self._snapshot, now_s) if each is not None]
-        self._taken += [(each.task, each.node_id) for each in placements if each.node_id]
+        placements = [
+            placement for placement in plan_placements(tasks, self._snapshot, now_s) if placement is not None
+        ]
+        self._taken += [(placement.task, placement.node_id) for placement in placements if placement.node_id]
         return placements
 
     def fits(self, task: Task, node_id: str) -> bool:

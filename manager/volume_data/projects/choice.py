@@ -46,12 +46,12 @@ def choose(
     volumes = data.volumes_of(view, project)
     if running := data.running_backup(view, volumes):
         return RestoreChoice(ProjectData(waits_for=running), [])
-    readable = (each for each in records.listed(view) if records.is_reachable(view, each.repository))
-    backups = records.by_volume(records.distinct(view, (each for each in readable if each.may_be_intact)))
-    _require_backups(view, request.backups, (each for own in backups.values() for each in own))
+    readable = (backup for backup in records.listed(view) if records.is_reachable(view, backup.repository))
+    backups = records.by_volume(records.distinct(view, (backup for backup in readable if backup.may_be_intact)))
+    _require_backups(view, request.backups, (backup for own in backups.values() for backup in own))
 
     def copies(volume: Volume) -> list[RecoveryCopy]:
-        return sorted(_copies(volume, backups.get(volume.uid, ()), request), key=lambda each: each.at)[::-1]
+        return sorted(_copies(volume, backups.get(volume.uid, ()), request), key=lambda copy: copy.at)[::-1]
 
     chooser, parts, left_out = CopyChooser(view, copies, is_consistent=True), [], []
     sources: list[tuple[Volume, Backup | Volume]] = []
@@ -128,24 +128,28 @@ def _copies(volume: Volume, backups: Iterable[Backup], request: ProjectRestoreRe
     count only if the request names them, or a time.
     """
     if request.backups:
-        backups = (each for each in backups if each.original_id in request.backups)
+        backups = (backup for backup in backups if backup.original_id in request.backups)
     elif request.at is not None:
-        backups = (each for each in backups if each.is_good and each.made_at <= request.at)
+        backups = (backup for backup in backups if backup.is_good and backup.made_at <= request.at)
     else:
         backups = (b for b in backups if b.is_good and not volume.is_superseded(b.fresh_at, b.original_id))
     return [RecoveryCopy(min(b.fresh_at, request.at or b.fresh_at), b.repository.node_id, b) for b in backups]
 
 
 def _require_backups(view: View, ids: Iterable[str], usable: Iterable[Backup]) -> None:
-    for missing in sorted(set(ids) - {backup.original_id for backup in usable}):
-        copies = records.by_original(records.listed(view)).get(missing, [])
-        if not copies:
-            why = "it was removed, or never completed"
-        elif not any(each.may_be_intact for each in copies):
-            why = "it is damaged"
-        else:
-            why = "the host that keeps it is down"
-        raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'compose restore --at' takes others")
+    """Raises NotFound, with the reason, if a backup in ``ids`` is not among the ``usable`` backups."""
+    missing_ids = set(ids) - {backup.original_id for backup in usable}
+    if not missing_ids:
+        return
+    missing = min(missing_ids)
+    copies = records.by_original(records.listed(view)).get(missing, [])
+    if not copies:
+        why = "it was removed, or never completed"
+    elif not any(copy.may_be_intact for copy in copies):
+        why = "it is damaged"
+    else:
+        why = "the host that keeps it is down"
+    raise NotFound(f"backup {excerpt(missing)} cannot be used, as {why}: 'compose restore --at' takes others")
 
 
 def _why_none(request: ProjectRestoreRequest) -> str:

@@ -17,7 +17,7 @@ from pyswarm.manager.volume_data.operations import steps
 
 def services_of(view: View, project: str) -> list[Service]:
     """Returns the project's services, sorted by name."""
-    found = (each for each in view.services.values() if each.spec.labels.get(STACK_LABEL) == project)
+    found = (service for service in view.services.values() if service.spec.labels.get(STACK_LABEL) == project)
     return sorted(found, key=lambda service: service.spec.name)
 
 
@@ -26,7 +26,10 @@ def volumes_of(view: View, project: str) -> list[Volume]:
     Caches, and data that a restore or a failover has set aside, are left out.
     """
     # The name shop_old_db fits the projects shop and shop_old, so the history decides if there is one.
-    deployed = {s.name for d in view.deployments.values() if d.spec.name == project for s in d.spec.services}
+    deployed: set[str] = set()
+    for deployment in view.deployments.values():
+        if deployment.spec.name == project:
+            deployed.update(service.name for service in deployment.spec.services)
 
     def is_own(volume: Volume) -> bool:
         if users := _stacks_using(view, volume):
@@ -38,8 +41,8 @@ def volumes_of(view: View, project: str) -> list[Volume]:
         is_set_aside = KEPT_INFIX in volume.spec.name or is_unsent(volume)
         return volume.spec.labels.get(STACK_LABEL) == project and not is_set_aside
 
-    whole = (each for each in view.volumes.values() if each.has_data and not each.restore.is_incomplete)
-    found = (each for each in whole if not each.settings.is_cache and is_own(each))
+    whole = (volume for volume in view.volumes.values() if volume.has_data and not volume.restore.is_incomplete)
+    found = (volume for volume in whole if not volume.settings.is_cache and is_own(volume))
     return sorted(found, key=lambda volume: (volume.spec.name, volume.node_id))
 
 

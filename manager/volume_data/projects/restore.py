@@ -92,7 +92,9 @@ def _begin(
     """
     op, part_ids = steps.begin(tx, spec, state, _RESTORING), []
     for planned in plans:
-        earlier = next((attempt for attempt in failed if _has_got(tx.view, planned, attempt, replaced)), None)
+        earlier = next(
+            (attempt for attempt in failed if _has_planned_data(tx.view, planned, attempt, replaced)), None
+        )
         if earlier is not None:
             # A second swap would put its replaced data back, or give the restored data that name.
             text = f"{data.shown(tx.view, planned.volume)} was swapped by an earlier attempt"
@@ -109,7 +111,7 @@ def _begin(
     return tx.view.operations.find(op.id)
 
 
-def _ended(view: View, project: str) -> list[Operation]:
+def _ended_restores(view: View, project: str) -> list[Operation]:
     """Returns the project's ended restores that are still stored, the latest first."""
     own = (op for op in view.operations.values() if (op.spec.kind, op.spec.name) == (KIND, project))
     return sorted((op for op in own if op.state.ended), key=lambda op: op.created_at, reverse=True)
@@ -119,12 +121,16 @@ def _failed_swaps(view: View, project: str) -> list[Operation]:
     """Returns the project's restores since the last completed one that failed while swapping, and so may have left
     only some volumes swapped. A restore after which a service has run does not count.
     """
-    stops = [service.stopped for service in data.services_of(view, project) if _lasts(service)]
-    failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended(view, project))
-    return [op for op in failed if op.step == _SWAPPING and all(s and s.at <= op.updated_at for s in stops)]
+    stops = [service.stopped for service in data.services_of(view, project) if _is_restarted(service)]
+    failed = takewhile(lambda op: op.state is not OperationState.COMPLETED, _ended_restores(view, project))
+
+    def is_stopped_since(op: Operation) -> bool:
+        return all(stop and stop.at <= op.updated_at for stop in stops)
+
+    return [op for op in failed if op.step == _SWAPPING and is_stopped_since(op)]
 
 
-def _has_got(view: View, planned: ReplacementPlan, op: Operation, replaced: str) -> bool:
+def _has_planned_data(view: View, planned: ReplacementPlan, op: Operation, replaced: str) -> bool:
     """Returns whether the failed restore ``op`` has already given the volume the data that is planned for it."""
     source, last = planned.source, planned.volume.replacement
     if last is None or not op.created_at <= last.at <= op.updated_at:
@@ -142,12 +148,14 @@ def done_since(view: View, project: str, since: datetime, backup_ids: Collection
     """Returns the result of the project's last restore if it began at or after ``since``, has completed, and has
     put only backups from ``backup_ids`` in place. Otherwise returns an empty text.
     """
-    for op in _ended(view, project)[:1]:
-        swaps = (volume.replacement for volume in data.volumes_of(view, project))
-        got = {each.backup_id for each in swaps if each is not None and each.at >= op.created_at}
-        if op.state is OperationState.COMPLETED and op.created_at >= since and got and got.issubset(backup_ids):
-            return op.result
-    return ""
+    ended = _ended_restores(view, project)
+    if not ended:
+        return ""
+    last = ended[0]
+    swaps = (volume.replacement for volume in data.volumes_of(view, project))
+    restored_ids = {swap.backup_id for swap in swaps if swap is not None and swap.at >= last.created_at}
+    has_completed = last.state is OperationState.COMPLETED and last.created_at >= since
+    return last.result if has_completed and restored_ids and restored_ids.issubset(backup_ids) else ""
 
 
 def running_for(view: View, project: str) -> Operation | None:
@@ -204,26 +212,27 @@ def _stop(view: View, op: Operation, state: _State) -> Run | Wait:
     service stops once the services that depend on it have ended. When all have stopped, the replacements continue.
     """
     services = data.services_of(view, op.spec.name)
-    for service in (each for each in services if each.stopped is not None):
-        if _has_tasks(view, service):
+    for service in services:
+        if service.stopped is not None and _has_tasks(view, service):
             return Wait(f"service {service.spec.name} to stop")
-    running = [each for each in services if each.stopped is None and (_lasts(each) or _has_tasks(view, each))]
+    unstopped = (service for service in services if service.stopped is None)
+    running = [service for service in unstopped if _is_restarted(service) or _has_tasks(view, service)]
     if not running:
         return _change(lambda tx: _continue_parts(tx, op, state, _CHECKING))
-    needed = {dependency.service for each in running for dependency in each.spec.pyswarm.depends_on}
-    batch = [each.id for each in running if each.spec.name not in needed][: MAX_CHANGES - 1]
+    needed = {dependency.service for service in running for dependency in service.spec.pyswarm.depends_on}
+    batch = [service.id for service in running if service.spec.name not in needed][: MAX_CHANGES - 1]
 
     def stop(tx: Transaction) -> Operation:
         found = [service for service in map(tx.view.services.get, batch) if service is not None]
         for service in found:
             tx.update(replace(service, stopped=ServiceStop(at=tx.now)))
-        stopped_ids = (*state.stopped_ids, *(each.id for each in found if _lasts(each)))
+        stopped_ids = (*state.stopped_ids, *(service.id for service in found if _is_restarted(service)))
         return steps.advanced(op, _STOPPING, replace(state, stopped_ids=stopped_ids))
 
     return _change(stop)
 
 
-def _lasts(service: Service) -> bool:
+def _is_restarted(service: Service) -> bool:
     """Returns whether a service is started again after the restore: any service but a job without a schedule. Such
     a job, like a migration, must not run again on the restored data.
     """
@@ -246,7 +255,7 @@ def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) ->
         return steps.advanced(op, op.step)
     for part in parts:
         tx.update(part)
-    return steps.advanced(op, step, stops=tuple(each for part in parts for each in part.stops))
+    return steps.advanced(op, step, stops=tuple(volume_id for part in parts for volume_id in part.stops))
 
 
 def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Operation:

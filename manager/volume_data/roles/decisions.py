@@ -122,14 +122,14 @@ def advance(members: Sequence[GroupMember], *, may_fail_over: bool = True) -> li
     ``may_fail_over`` is false if the group has other volumes or cannot run on the standby's node. Then no failover
     begins by itself.
     """
-    states = [_confirmed(each) if each.state.is_restored else _observed(each) for each in members]
-    if states != [each.state for each in members] or any(state.is_restored for state in states):
+    states = [_confirmed(member) if member.state.is_restored else _observed(member) for member in members]
+    if states != [member.state for member in members] or any(state.is_restored for state in states):
         return states
     if any(state.intent in _HANDING_OVER for state in states):
         return _hand_over(members)
     if may_fail_over and _should_fail_over(members):
         return [_with_intent(state, Intent.TAKE_OVER) for state in states]
-    return [_maintained(each) for each in members]
+    return [_maintained(member) for member in members]
 
 
 def doubt(member: GroupMember) -> Doubt:
@@ -323,31 +323,32 @@ def _should_fail_over(members: Sequence[GroupMember]) -> bool:
     A node is also marked as down while its daemon restarts. Its standbys then stay connected, which prevents the
     failover.
     """
-    if len({each.state.roles.standby_id for each in members}) != 1:
+    if len({member.state.roles.standby_id for member in members}) != 1:
         return False
-    standbys = [_standby(each) for each in members]
+    standbys = [_standby(member) for member in members]
     if not all(
-        each.state.is_current and copy and _is_intact(copy) for each, copy in zip(members, standbys, strict=True)
+        member.state.is_current and copy and _is_intact(copy)
+        for member, copy in zip(members, standbys, strict=True)
     ):
         return False
-    if any(_has_no_disk(_primary(each)) for each in members):
+    if any(_has_no_disk(_primary(member)) for member in members):
         return True
     is_connected = any(copy and copy.connection is DrbdConnection.CONNECTED for copy in standbys)
-    return all(each.is_primary_down for each in members) and not is_connected
+    return all(member.is_primary_down for member in members) and not is_connected
 
 
 def _hand_over(members: Sequence[GroupMember]) -> list[Synchronous]:
     """Returns the next records of a group whose move or failover is under way. All its volumes change their
     primary together, or none does.
     """
-    states = [each.state for each in members]
+    states = [member.state for member in members]
     if all(map(_can_take_over, members)) and len({state.roles.standby_id for state in states}) == 1:
         return [_switched(state) for state in states]
     if any(map(_cannot_take_over, members)):
         # A standby that connects is no longer current, so it stays apart while the primary is down.
-        stays = all(each.is_primary_down and each.state.intent is Intent.TAKE_OVER for each in members)
+        stays = all(member.is_primary_down and member.state.intent is Intent.TAKE_OVER for member in members)
         return states if stays else [_with_intent(state, Intent.NONE) for state in states]
-    if all(each.state.intent is Intent.DEMOTE and _is_demoted(each) for each in members):
+    if all(member.state.intent is Intent.DEMOTE and _is_demoted(member) for member in members):
         return [_with_intent(state, Intent.TAKE_OVER) for state in states]
     return states
 

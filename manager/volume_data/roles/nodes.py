@@ -39,5 +39,5 @@ def why_no_room(node: Node, new: Sequence[VolumeSettings], promised_bytes: int =
     for settings in new:
         if settings.file_system not in space.file_systems:
             return f"it needs the package {FILE_SYSTEM_PACKAGES[settings.file_system]}"
-    needed, free = sum(each.size_bytes for each in new), max(space.free_bytes - promised_bytes, 0)
+    needed, free = sum(settings.size_bytes for settings in new), max(space.free_bytes - promised_bytes, 0)
     return f"it has {human_bytes(free)} free, and needs {human_bytes(needed)}" if new and needed > free else ""

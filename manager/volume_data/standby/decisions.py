@@ -16,7 +16,7 @@ higher epoch is the newer. The rules:
 """
 
 from collections import Counter
-from collections.abc import Container, Hashable, Iterable, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import NamedTuple
@@ -28,7 +28,7 @@ from pyswarm.common.types import Node, NodeAvailability, NodeState, Volume, time
 from pyswarm.common.types.replication import Replica
 from pyswarm.manager.consensus.state import View
 from pyswarm.manager.resources.volume_records import volume_id
-from pyswarm.manager.resources.volume_records.groups import group_of
+from pyswarm.manager.resources.volume_records.groups import Group, group_of
 from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.manager.resources.volume_records.writers import joined, writers_of
 from pyswarm.manager.tasks.orchestrator.fitness import Fitness
@@ -75,8 +75,8 @@ def choose_target(
     to leave out.
     """
     group = group_of(view, volume)
-    volumes = sorted(group.volumes, key=lambda each: each.id)
-    fitness = [Fitness(service, {}) for service in group.services.values()]
+    volumes = sorted(group.volumes, key=lambda member: member.id)
+    fitnesses = [Fitness(service, {}) for service in group.services.values()]
 
     def suits(node: Node) -> bool:
         return (
@@ -84,24 +84,40 @@ def choose_target(
             and node.id not in refused
             and not is_retiring(node)
             and read_by(node.description) >= features.VOLUME_JOBS
-            and all(each.matches(node) for each in fitness)
-            and all(volume_id(node.id, each.spec.name) not in view.volumes for each in volumes)
+            and all(fitness.matches(node) for fitness in fitnesses)
+            and all(volume_id(node.id, member.spec.name) not in view.volumes for member in volumes)
         )
 
-    present = [each.replication.standby_node_id for each in volumes]
-    for node_id in (*present, *(targets.get(each.uid, "") for each in volumes)):
+    return _kept_target(view, volumes, now, targets, suits) or _new_target(view, group, targets, suits)
+
+
+def _kept_target(
+    view: View, volumes: Sequence[Volume], now: datetime, targets: Mapping[str, str], suits: Callable[[Node], bool]
+) -> str:
+    """Returns the ID of a suitable node that has a standby of one of the volumes, or else was chosen for one, or
+    an empty text. The node must be up, unless it has a standby and may only be rebooting."""
+    standby_ids = [volume.replication.standby_node_id for volume in volumes]
+    for node_id in (*standby_ids, *(targets.get(volume.uid, "") for volume in volumes)):
         node = view.nodes.get(node_id)
         if node is None or not suits(node):
             continue
-        is_rebooting = node_id in present and now - (node.status.since or node.updated_at) < REPLACE_AFTER
+        is_rebooting = node_id in standby_ids and now - (node.status.since or node.updated_at) < REPLACE_AFTER
         if is_rebooting or not node.status.is_away:
             return node_id
+    return ""
+
+
+def _new_target(view: View, group: Group, targets: Mapping[str, str], suits: Callable[[Node], bool]) -> str:
+    """Returns the ID of the active, ready and suitable node that is the target of the fewest volumes, or an empty
+    text. Nodes on which the group's tasks would fit go first."""
     load = Counter(targets.values())
     active = (node for node in view.nodes.values() if node.spec.availability is NodeAvailability.ACTIVE)
     candidates = [node for node in active if node.status.state is NodeState.READY and suits(node)]
-    ranked = sorted((node.id for node in candidates), key=lambda node_id: (load[node_id], node_id))
-    fitting = (each for each in ranked if not TargetCapacity(view, [view.nodes.find(each)]).obstacle(group, each))
-    return next(fitting, ranked[0] if ranked else "")
+    ranked = sorted(candidates, key=lambda node: (load[node.id], node.id))
+    for node in ranked:
+        if not TargetCapacity(view, [node]).obstacle(group, node.id):
+            return node.id
+    return ranked[0].id if ranked else ""
 
 
 def is_paused(view: View, volume: Volume, target_id: str) -> bool:
@@ -164,18 +180,12 @@ def steps_for(
     - ``is_original_missing`` says that the node was asked and has no data, which the record may not say yet.
     """
     if volume is None:
-        if replica.is_live:
-            return [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids]
-        return [ReplicaStep(ReplicaAction.DROP if was_removed else ReplicaAction.RELEASE, node_id)]
+        return _for_unknown_volume(node_id, replica, was_removed=was_removed)
     if running_on(view, volume.id) is not None:
         return []
     state = volume.replication
     if replica.is_restored and node_id != volume.node_id:
-        is_later = replica.epoch > state.epoch and replica.name == volume.spec.name
-        # A restore that this swarm has begun would have raised its epoch by completing.
-        return (
-            [ReplicaStep(ReplicaAction.REPORT_NEWER)] if is_later and node_id not in state.restore_node_ids else []
-        )
+        return _for_restored_copy(node_id, replica, volume)
     wanted = {target_id, state.standby_node_id} if volume.settings.has_asynchronous_standby else set()
     if not replica.is_live:
         action = _for_copy(view, node_id, replica, volume, is_wanted=node_id in wanted)
@@ -183,8 +193,7 @@ def steps_for(
             action = ReplicaAction.RELEASE
         return [] if action is None else [ReplicaStep(action, node_id)]
     if node_id == volume.node_id:
-        unused = [ReplicaStep(ReplicaAction.FORGET, each) for each in replica.target_ids if each not in wanted]
-        return [ReplicaStep(ReplicaAction.ADOPT_EPOCH), *unused] if replica.epoch > state.epoch else unused
+        return _for_own_copy(replica, volume, wanted)
     if state.sync_status is not None:
         return []  # DRBD's copies go by their own roles.
     if replica.epoch == state.epoch:
@@ -194,6 +203,37 @@ def steps_for(
         # Only the epoch is later. Any task has gone on writing to the original.
         return [ReplicaStep(ReplicaAction.UNDO_PROMOTION, node_id)]
     return [ReplicaStep(ReplicaAction.SET_ASIDE if replica.epoch < state.epoch else ReplicaAction.REPORT_NEWER)]
+
+
+def _for_unknown_volume(node_id: str, replica: Replica, *, was_removed: bool) -> list[ReplicaStep]:
+    """Returns the steps for a copy of a volume that the swarm does not know. A mountable copy only loses the
+    snapshots for its standbys. A received copy is deleted if a user has removed the volume, and else released."""
+    if replica.is_live:
+        return [ReplicaStep(ReplicaAction.FORGET, target_id) for target_id in replica.target_ids]
+    return [ReplicaStep(ReplicaAction.DROP if was_removed else ReplicaAction.RELEASE, node_id)]
+
+
+def _for_restored_copy(node_id: str, replica: Replica, volume: Volume) -> list[ReplicaStep]:
+    """Returns the step that reports a copy which a restore has left on another node, if it has a later epoch that
+    the swarm knows nothing of. Otherwise returns no steps."""
+    state = volume.replication
+    is_later = replica.epoch > state.epoch and replica.name == volume.spec.name
+    # A restore that this swarm has begun would have raised the volume's epoch by completing.
+    if is_later and node_id not in state.restore_node_ids:
+        return [ReplicaStep(ReplicaAction.REPORT_NEWER)]
+    return []
+
+
+def _for_own_copy(replica: Replica, volume: Volume, wanted_ids: Container[str]) -> list[ReplicaStep]:
+    """Returns the steps for the volume itself on its own node: to adopt a later epoch, and to delete the snapshots
+    that it keeps for other nodes than ``wanted_ids``."""
+    steps = []
+    if replica.epoch > volume.replication.epoch:
+        steps.append(ReplicaStep(ReplicaAction.ADOPT_EPOCH))
+    for target_id in replica.target_ids:
+        if target_id not in wanted_ids:
+            steps.append(ReplicaStep(ReplicaAction.FORGET, target_id))
+    return steps
 
 
 def may_have_other_writes(node_id: str, copy: Replica, volume: Volume) -> bool:

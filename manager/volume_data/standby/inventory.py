@@ -79,9 +79,11 @@ class ReplicaInventory:
         for replica in await self._replicas(node_id, _KEY):
             if succeeded_by(self._store.view, replica.uid, replica.name) is not None:
                 await self._store.update(partial(continue_as, replica.uid, replica.name), reason="successor")
-            asks = replica.is_unused or _is_unwanted_copy(replica, volume_of(self._store.view, replica.uid))
-            original = await self._original(replica, node_id) if asks else None
-            is_there = original is not None and (original.is_intact or original.is_restored)
+            needs_original = replica.is_unused or _is_unwanted_copy(
+                replica, volume_of(self._store.view, replica.uid)
+            )
+            original = await self._original(replica, node_id) if needs_original else None
+            has_original = original is not None and (original.is_intact or original.is_restored)
             volume = volume_of(self._store.view, replica.uid)
             if volume is not None and replica.is_live and replica.epoch > volume.replication.epoch:
                 newer.add(volume.id)
@@ -95,12 +97,15 @@ class ReplicaInventory:
                     target_id,
                     was_removed=was_removed,
                     original=original,
-                    is_original_missing=asks and not is_there,
+                    is_original_missing=needs_original and not has_original,
                 ):
-                    await self._take(step, node_id, replica, volume)
+                    await self._carry_out(step, node_id, replica, volume)
             except PyswarmError as exc:
                 errors.append(exc)
-        for volume, copy in [each for each in outdated_copies(self._store.view) if each[1].node_id == node_id]:
+        outdated = [
+            (volume, copy) for volume, copy in outdated_copies(self._store.view) if copy.node_id == node_id
+        ]
+        for volume, copy in outdated:
             try:
                 await self._set_aside(volume, copy)
             except PyswarmError as exc:
@@ -152,9 +157,9 @@ class ReplicaInventory:
             return None
         # With the usual key, this would interrupt the check of that node.
         found = await self._replicas(volume.node_id, f"{_KEY}-for-{node_id}")
-        return next((each for each in found if each.uid == replica.uid and each.is_live), None)
+        return next((copy for copy in found if copy.uid == replica.uid and copy.is_live), None)
 
-    async def _take(self, step: ReplicaStep, node_id: str, replica: Replica, volume: Volume | None) -> None:
+    async def _carry_out(self, step: ReplicaStep, node_id: str, replica: Replica, volume: Volume | None) -> None:
         if volume is not None and step.action is ReplicaAction.ADOPT_EPOCH:
             await update_state(self._store, volume, lambda v: replace(v.replication, epoch=replica.epoch))
             return

@@ -119,7 +119,7 @@ class StandbyLoop(StoreLoop):
 
     async def _run_rounds(self, volumes: list[Volume]) -> None:
         sets = decisions.copied_together(self.store.view, volumes)
-        wanted = {tuple((v.id, v.uid, v.replication.epoch) for v in each): each for each in sets}
+        wanted = {tuple((v.id, v.uid, v.replication.epoch) for v in members): members for members in sets}
         ended = [key for key, task in self._replicating.items() if key not in wanted or task.done()]
         for task in [self._replicating.pop(key) for key in ended]:
             task.cancel()

@@ -97,19 +97,18 @@ class Rounds:
 
     def _choose(self, volumes: Sequence[Volume]) -> str:
         view, now_s, volume = self._store.view, self._clock.monotonic(), volumes[0]
-        refused = {
-            node_id: reason
-            for each in group_of(view, volume).volumes
-            for node_id, (until_s, reason) in self._refused.get(each.uid, {}).items()
-            if now_s < until_s
-        }
+        refused = {}
+        for member in group_of(view, volume).volumes:
+            for node_id, (until_s, reason) in self._refused.get(member.uid, {}).items():
+                if now_s < until_s:
+                    refused[node_id] = reason
         target_id = decisions.choose_target(view, volume, self._now(), self.targets, refused)
         if not target_id:
-            for each in volumes:
-                self.targets.pop(each.uid, None)
+            for member in volumes:
+                self.targets.pop(member.uid, None)
             general = "no other active node meets the constraints of its services and has no volume of that name"
             raise FailedPrecondition(next(iter(refused.values()), general))
-        self.targets |= {each.uid: target_id for each in volumes}
+        self.targets |= {member.uid: target_id for member in volumes}
         return target_id
 
     async def _prepare(self, key: str, volume: Volume, target_id: str) -> None:
@@ -120,7 +119,7 @@ class Rounds:
             # The inventory of a node that has just returned may come later than this round.
             (listed,) = await self._orders.run(key, [Order.of(target_id, actions.LIST_REPLICAS, None)])
             copies = result_of(actions.LIST_REPLICAS, listed)
-            if any(decisions.may_have_other_writes(target_id, each, volume) for each in copies):
+            if any(decisions.may_have_other_writes(target_id, copy, volume) for copy in copies):
                 raise FailedPrecondition("its outdated copy has not been set aside yet")
         try:
             prepare = Order.of(target_id, actions.PREPARE_REPLICA, replica_order(volume, target_id))
@@ -143,7 +142,7 @@ class Rounds:
             await self._orders.run(key, snapshots)
         sent = [(await self._orders.run(key, orders))[0] for orders in transfers]
         self._metrics.rounds.labels("completed").inc(len(volumes))
-        self._metrics.sent_bytes.inc(sum(result_of(actions.SEND_REPLICA, each) for each in sent))
+        self._metrics.sent_bytes.inc(sum(result_of(actions.SEND_REPLICA, result) for result in sent))
 
         def copied(stored: Volume) -> Replication:
             if not stored.settings.has_asynchronous_standby:

@@ -27,11 +27,11 @@ _TROUBLES = {
 
 def with_standbys(view: View, volumes: list[VolumeInfo], now: datetime) -> list[VolumeInfo]:
     """Returns the listed volumes, each with the status of its standby."""
-    names = {f"{each.hostname}/{each.name}" for each in volumes}
+    names = {f"{info.hostname}/{info.name}" for info in volumes}
     groups = Groups(view.services.values(), view.volumes.values())
     return [
-        replace(each, standby=_status(view, groups, each.stored, now, names)) if each.stored is not None else each
-        for each in volumes
+        replace(info, standby=_status(view, groups, info.stored, now, names)) if info.stored is not None else info
+        for info in volumes
     ]
 
 
@@ -46,11 +46,8 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
         )
     if state.unsent in listed:
         warnings.append(f"{state.unsent} has the writes that volume {name} lost in its failover")
-    for copy in () if is_path(name) else volume.outdated:
-        ref = f"{view.nodes.display_name(copy.node_id)}/{name}"
-        if ref in listed and not is_overwritten(view, volume, copy):
-            when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"
-            warnings.append(f"{ref} is outdated by a failover: {when} renamed to {name}-unsent")
+    if not is_path(name):
+        warnings += _outdated_copy_warnings(view, volume, listed)
     if volume.settings.is_synchronous or state.sync_status is not None:
         return _synchronous(view, volume, warnings)
     if not volume.settings.standby:
@@ -69,6 +66,18 @@ def _status(view: View, groups: Groups, volume: Volume, now: datetime, listed: s
     )
     hostname = view.nodes.display_name(state.standby_node_id)
     return StandbyStatus(is_wanted=True, hostname=hostname, age_s=age, epoch=state.epoch, warnings=tuple(warnings))
+
+
+def _outdated_copy_warnings(view: View, volume: Volume, listed: set[str]) -> list[str]:
+    """Returns a warning for each ``listed`` copy of the volume that a failover has outdated, and that its node has
+    yet to rename."""
+    name, warnings = volume.spec.name, []
+    for copy in volume.outdated:
+        ref = f"{view.nodes.display_name(copy.node_id)}/{name}"
+        if ref in listed and not is_overwritten(view, volume, copy):
+            when = "it is being" if can_set_aside(view, volume, copy) else "once its host is upgraded, it is"
+            warnings.append(f"{ref} is outdated by a failover: {when} renamed to {name}-unsent")
+    return warnings
 
 
 def _synchronous(view: View, volume: Volume, warnings: list[str]) -> StandbyStatus:

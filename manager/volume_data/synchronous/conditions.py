@@ -27,7 +27,7 @@ NOT_CONNECTED_AFTER = timedelta(minutes=2)
 IN_USE_AFTER = timedelta(minutes=1)
 PROGRESS_INTERVAL = timedelta(seconds=3)
 TASKS_STOPPING = "its tasks to stop"
-_Found = tuple[Condition, str]
+_ConditionWithDetail = tuple[Condition, str]
 
 
 def status_of(
@@ -44,8 +44,8 @@ def status_of(
     error = _primary_error(view, volume, reports, now_s)
     standby_error = reports.lasting_error(member.state.roles.standby_id, volume.uid, now_s)
     condition, detail = (
-        _of_primary(view, group, member, error)
-        or _of_standby(volume, member, choice, standby_error, error)
+        _condition_of_primary(view, group, member, error)
+        or _condition_of_standby(volume, member, choice, standby_error, error)
         or _while_connecting(member, known, now, error)
     )
     if detail == TASKS_STOPPING:
@@ -56,19 +56,28 @@ def status_of(
         condition is Condition.NO_HOST or (condition is Condition.PRIMARY_ERROR and not member.is_wanted)
     ):
         return known
+    return _updated_status(volume, member, known, (condition, detail), now)
+
+
+def _updated_status(
+    volume: Volume, member: GroupMember, known: SyncStatus, found: _ConditionWithDetail, now: datetime
+) -> SyncStatus:
+    """Returns the status that follows ``known`` once a condition was found: with the time since which that holds,
+    the volume's size, and the progress of a resynchronization."""
+    condition, detail = found
     is_same = condition is known.condition and (condition is not Condition.PENDING or detail == known.detail)
-    found = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail)
+    status = SyncStatus(condition=condition, since=known.since if is_same else now, detail=detail)
     mounted = member.primary.copy if member.primary is not None and member.primary.copy.is_mounted else None
-    found = replace(found, size_bytes=(mounted or known).size_bytes)
+    status = replace(status, size_bytes=(mounted or known).size_bytes)
     if condition is not Condition.RESYNCHRONIZING:
-        return found
+        return status
     is_recent = is_same and now - volume.updated_at < PROGRESS_INTERVAL
     if is_recent or member.primary is None:
-        return replace(found, out_of_sync_bytes=known.out_of_sync_bytes)
-    return replace(found, out_of_sync_bytes=member.primary.copy.out_of_sync_bytes)
+        return replace(status, out_of_sync_bytes=known.out_of_sync_bytes)
+    return replace(status, out_of_sync_bytes=member.primary.copy.out_of_sync_bytes)
 
 
-def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _Found:
+def _while_in_use(view: View, volume: Volume, known: SyncStatus, now: datetime) -> _ConditionWithDetail:
     """Returns the condition of a volume that its primary has to unmount, but that is still in use.
 
     It is pending while tasks stop, which they do by themselves. It becomes an error if another container keeps
@@ -104,18 +113,16 @@ def _primary_error(view: View, volume: Volume, reports: NodeReports, now_s: floa
     return error
 
 
-def _of_primary(view: View, group: Group, member: GroupMember, error: str) -> _Found | None:
+def _condition_of_primary(
+    view: View, group: Group, member: GroupMember, error: str
+) -> _ConditionWithDetail | None:
     """Returns the condition and its detail if they follow from the primary's state, or None if the standby's state
     decides.
     """
     volume, state = group.volumes[0], member.state
     if waits_for_tasks(volume, member.primary):
         return Condition.PENDING, TASKS_STOPPING
-    has_failed = member.primary is not None and member.primary.copy.has_image and member.primary.copy.error
-    is_unpaired = has_failed and not state.roles.standby_id and not member.is_primary_down
-    if not state.is_restored and (
-        not (volume.is_on_drbd and volume.has_data) or (is_unpaired and decisions.doubt(member))
-    ):
+    if _is_not_set_up(volume, member):
         return Condition.PRIMARY_ERROR if error else Condition.PENDING, error
     doubt = decisions.doubt(member)
     if doubt and not (state.intent is Intent.FORCE and not member.is_standby_down):
@@ -123,13 +130,31 @@ def _of_primary(view: View, group: Group, member: GroupMember, error: str) -> _F
     if state.intent in (Intent.DEMOTE, Intent.TAKE_OVER, Intent.FORCE):
         return Condition.FAILING_OVER, ""
     if member.is_primary_down:
-        behind = (each for each in group.volumes[1:] if _is_in_doubt(each))
-        why = (f"volume {each.spec.name} is used together with it, and cannot fail over" for each in behind)
-        obstacle = failover_obstacle(view, group) or next(why, "")
+        obstacle = failover_obstacle(view, group) or _obstacle_of_other_volumes(group)
         return (Condition.BLOCKED, obstacle) if obstacle else (Condition.FAILING_OVER, "")
     if error and not (member.is_wanted and member.primary is not None and _works(member.primary.copy)):
         return Condition.PRIMARY_ERROR, error
     return None if member.is_wanted else (Condition.PENDING, "")
+
+
+def _is_not_set_up(volume: Volume, member: GroupMember) -> bool:
+    """Returns whether the volume is not on DRBD or has no data yet, or its primary has failed before it got a
+    standby. It is false for the unconfirmed record of a restored swarm."""
+    if member.state.is_restored:
+        return False
+    if not (volume.is_on_drbd and volume.has_data):
+        return True
+    has_failed = member.primary is not None and member.primary.copy.has_image and bool(member.primary.copy.error)
+    is_unpaired = has_failed and not member.state.roles.standby_id and not member.is_primary_down
+    return is_unpaired and bool(decisions.doubt(member))
+
+
+def _obstacle_of_other_volumes(group: Group) -> str:
+    """Returns a text that names another volume of the group which cannot fail over, or an empty text."""
+    for volume in group.volumes[1:]:
+        if _is_in_doubt(volume):
+            return f"volume {volume.spec.name} is used together with it, and cannot fail over"
+    return ""
 
 
 def _works(primary: DrbdCopy) -> bool:
@@ -141,9 +166,9 @@ def _is_in_doubt(volume: Volume) -> bool:
     return status is not None and status.condition.value in set(decisions.Doubt)
 
 
-def _of_standby(
+def _condition_of_standby(
     volume: Volume, member: GroupMember, choice: StandbyHostChoice, error: str, primary_error: str
-) -> _Found | None:
+) -> _ConditionWithDetail | None:
     """Returns the condition and its detail if they follow from the standby's state, or None while the hosts have
     yet to connect.
     """
@@ -163,7 +188,7 @@ def _of_standby(
     return (Condition.STANDBY_ERROR, error) if error and volume.has_data else None
 
 
-def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _Found:
+def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, error: str) -> _ConditionWithDetail:
     """Returns the condition of a volume whose standby neither has all writes nor is getting them. It is pending at
     first, and degraded after an error, a lost connection or a long wait.
     """
@@ -172,4 +197,6 @@ def _while_connecting(member: GroupMember, known: SyncStatus, now: datetime, err
     is_paired = member.state.roles.stage is Stage.PAIRED and member.state.intent is Intent.NONE
     is_lost = known.condition is Condition.DEGRADED or (is_paired and known.condition is Condition.CURRENT)
     is_late = known.condition is Condition.PENDING and now - (known.since or now) > NOT_CONNECTED_AFTER
-    return Condition.DEGRADED if error or is_lost or (is_late and not known.detail) else Condition.PENDING, error
+    if error or is_lost or (is_late and not known.detail):
+        return Condition.DEGRADED, error
+    return Condition.PENDING, error

@@ -88,17 +88,10 @@ def choose_standby(
     present, reasons = [standby_id(volume) for volume in volumes], {}
 
     def fits(node: Node) -> bool:
-        new = [volume for volume in volumes if standby_id(volume) != node.id]
-        reason = why_unfit(node, group.services.values()) or _name_taken(view, node, volumes)
-        if not reason and node.id in failed:
-            reason = "its copy has failed"
-        is_rebooting = not new and now - (node.status.since or node.updated_at) < REPLACE_AFTER
-        if not reason and (new or (node.status.is_away and not is_rebooting)):
-            # An asynchronous standby there is deleted.
-            freed = sum(v.settings.size_bytes for v in new if v.replication.standby_node_id == node.id)
-            reason = why_no_room(node, [v.settings for v in new], (promised or {}).get(node.id, 0) - freed)
-        reasons[node.id] = reason
-        return not reason
+        reasons[node.id] = _why_not_standby(
+            view, node, group, volumes, now, failed=failed, promised=promised or {}
+        )
+        return not reasons[node.id]
 
     others = {node.id: node for node in view.nodes.values() if node.id != volumes[0].node_id}
     for node_id in (*present, *(volume.replication.standby_node_id for volume in group.volumes)):
@@ -110,6 +103,33 @@ def choose_standby(
         return StandbyHostChoice(reason=listed(view, reasons))
     roomy = (node for node in ranked if not TargetCapacity(view, [node]).obstacle(group, node.id))
     return StandbyHostChoice(next(roomy, ranked[0]).id)
+
+
+def _why_not_standby(
+    view: View,
+    node: Node,
+    group: Group,
+    volumes: Sequence[Volume],
+    now: datetime,
+    *,
+    failed: Container[str],
+    promised: Mapping[str, int],
+) -> str:
+    """Returns why the node cannot keep or get the standbys of ``volumes``, or an empty text if it can."""
+    if reason := why_unfit(node, group.services.values()) or _name_taken(view, node, volumes):
+        return reason
+    if node.id in failed:
+        return "its copy has failed"
+    new = [volume for volume in volumes if standby_id(volume) != node.id]
+    if not new:
+        is_rebooting = now - (node.status.since or node.updated_at) < REPLACE_AFTER
+        if is_rebooting or not node.status.is_away:
+            return ""
+    # An asynchronous standby on that node is deleted, which frees its space.
+    freed_bytes = sum(
+        volume.settings.size_bytes for volume in new if volume.replication.standby_node_id == node.id
+    )
+    return why_no_room(node, [volume.settings for volume in new], promised.get(node.id, 0) - freed_bytes)
 
 
 def _name_taken(view: View, node: Node, volumes: Sequence[Volume]) -> str:
@@ -133,7 +153,7 @@ def failover_obstacle(view: View, group: Group) -> str:
             return f"volume {name} is used together with it, and has no synchronous standby"
         if (volume.node_id, standby_id(volume)) != (first.node_id, standby_id(first)):
             return f"volume {name} is used together with it, and is on other hosts"
-        for service in left_behind(view, volume):
+        if (service := next(left_behind(view, volume), None)) is not None:
             return f"the tasks of {service.spec.name} would not follow volume {name}"
     if (node := view.nodes.get(standby_id(first))) is None:
         return "it has no standby"

@@ -189,7 +189,11 @@ class SynchronousLoop(StoreLoop):
         return True
 
     async def _update_volume(self, volume: Volume, change: Callable[[Transaction, Volume], None]) -> bool:
-        return await self._update(lambda tx: change(tx, stored) if (stored := _present(tx.view, volume)) else None)
+        def build(tx: Transaction) -> None:
+            if (stored := _present(tx.view, volume)) is not None:
+                change(tx, stored)
+
+        return await self._update(build)
 
     def _rediscover(self, tx: Transaction) -> None:
         volumes = {volume.uid: volume for volume in tx.view.volumes.values()}
@@ -227,7 +231,7 @@ class SynchronousLoop(StoreLoop):
     async def _advance(self, volumes: Sequence[Volume], choice: StandbyHostChoice) -> None:
         def build(tx: Transaction) -> None:
             present = [stored for volume in volumes if (stored := _present(tx.view, volume)) is not None]
-            members = [v for v in present if (s := v.replication.synchronous) and (v.is_on_drbd or s.is_restored)]
+            members = list(filter(_has_active_record, present))
             if members and len(present) == len(volumes):
                 records.advance(tx, members, self.reports, choice.node_id)
 
@@ -253,9 +257,10 @@ class SynchronousLoop(StoreLoop):
     def _forget_removed(self, tx: Transaction) -> None:
         if (cluster := tx.view.cluster) is not None:
             left = (
-                each
-                for each in cluster.removed_standbys
-                if each.node_id in tx.view.nodes and not is_deleted(each, self.reports.get(each.node_id, each.uid))
+                removed
+                for removed in cluster.removed_standbys
+                if removed.node_id in tx.view.nodes
+                and not is_deleted(removed, self.reports.get(removed.node_id, removed.uid))
             )
             tx.update(replace(cluster, removed_standbys=tuple(left)))
 
@@ -287,6 +292,12 @@ def _is_concerned(volume: Volume) -> bool:
     return volume.settings.is_synchronous or volume.is_on_drbd or volume.replication.sync_status is not None
 
 
+def _has_active_record(volume: Volume) -> bool:
+    """Returns whether the volume has a synchronous record to advance: it is on DRBD, or is not confirmed yet."""
+    state = volume.replication.synchronous
+    return state is not None and (volume.is_on_drbd or state.is_restored)
+
+
 def _has_removed(cluster: Cluster | None) -> bool:
     return cluster is not None and bool(cluster.removed_standbys)
 
@@ -302,9 +313,9 @@ def _groups(view: View) -> Iterator[tuple[Group, list[Volume]]]:
     nodes is yielded once for each node.
     """
     groups, seen = Groups(view.services.values(), view.volumes.values()), set[str]()
-    for volume in sorted(filter(_is_concerned, view.volumes.values()), key=lambda each: each.id):
+    for volume in sorted(filter(_is_concerned, view.volumes.values()), key=lambda volume: volume.id):
         if volume.id not in seen:
             group = groups.of_volume(volume)
-            volumes = [each for each in group.beside_first if _is_concerned(each) and each.id not in seen]
-            seen.update(each.id for each in volumes)
+            volumes = [member for member in group.beside_first if _is_concerned(member) and member.id not in seen]
+            seen.update(member.id for member in volumes)
             yield group, volumes

@@ -37,9 +37,10 @@ def _orders(view: View, reports: NodeReports) -> Iterator[tuple[str, SyncOrder]]
     first counts.
     """
     volumes = {volume.uid: volume for volume in view.volumes.values()}
-    for removed in view.cluster.removed_standbys if view.cluster is not None else ():
-        if (restored := volumes.get(removed.uid)) is None or restored.node_id != removed.node_id:
-            yield removed.node_id, _removal(removed)
+    if view.cluster is not None:
+        for removed in view.cluster.removed_standbys:
+            if (restored := volumes.get(removed.uid)) is None or restored.node_id != removed.node_id:
+                yield removed.node_id, _removal(removed)
     for volume in volumes.values():
         state = volume.replication.synchronous
         if state is None or not (volume.is_on_drbd or volume.replication.sync_status is not None):

@@ -178,7 +178,8 @@ def free_resource(view: View, reports: NodeReports) -> int | None:
     volume keeps its number for good, as a former standby may still use it.
     """
     states = [volume.replication.synchronous for volume in view.volumes.values()]
-    states += [each.state for each in (view.cluster.removed_standbys if view.cluster is not None else ())]
+    if view.cluster is not None:
+        states += [removed.state for removed in view.cluster.removed_standbys]
     used = {state.roles.resource for state in states if state is not None}
     used |= {report.copy.roles.resource for _, report in reports.all() if report.copy.metadata_generation}
     return next((number for number in range(len(REPLICATION_PORTS)) if number not in used), None)
@@ -208,17 +209,18 @@ def _announce_failover(tx: Transaction, volumes: Sequence[Volume], primary_id: s
     is_taken_over = before.intent is Intent.TAKE_OVER and primary_id != before.roles.primary_id
     if cluster is None or not is_taken_over or steps.running_on(tx.view, first.id) is not None:
         return
-    names = abridged(sorted(each.spec.name for each in volumes))
+    names = abridged(sorted(volume.spec.name for volume in volumes))
     way = f"from {hostname_of(tx.view, first)} to {tx.view.nodes.display_name(primary_id)}"
-    told = Notification(
+    noun = "Volumes" if len(volumes) > 1 else "Volume"
+    notification = Notification(
         event="failover",
         id=f"volume/{first.uid}/failover",
         severity=Severity.WARNING,
         time=tx.now,
-        title=f"Volume{'s' * (len(volumes) > 1)} {names} failed over {way}",
+        title=f"{noun} {names} failed over {way}",
         text="The standby had every acknowledged write, and the tasks continue there.",
     )
-    tx.update(replace(cluster, notifications=cluster.notifications.with_queued([told])))
+    tx.update(replace(cluster, notifications=cluster.notifications.with_queued([notification])))
 
 
 def _may_fail_over(view: View, volume: Volume) -> bool:
@@ -257,7 +259,9 @@ def tasks_to_restart(view: View, volume: Volume, *, running: bool) -> list[Task]
     def is_due(task: Task) -> bool:
         if task.status.state is TaskState.RUNNING:
             return running
-        return is_ordinary and any(each.is_synchronous and each.name == volume.spec.name for each in task.volumes)
+        return is_ordinary and any(
+            mounted.is_synchronous and mounted.name == volume.spec.name for mounted in task.volumes
+        )
 
     if not (running or is_ordinary):
         return []

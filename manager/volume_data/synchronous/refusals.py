@@ -85,7 +85,7 @@ def check_volume(
     group = group_of(view, volume)
     if changed is not None:
         group = group._replace(services=group.services | {changed.id: changed})
-    together = [each for each in group.beside_first[1:] if each.settings.is_synchronous]
+    together = [member for member in group.beside_first[1:] if member.settings.is_synchronous]
     choice = hosts.choose_standby(view, group, [replace(volume, settings=settings), *together], now)
     if not choice.node_id:
         raise FailedPrecondition(f"no node can have the standby of volume {name} ({choice.reason}): {_REMEDY}")

@@ -57,15 +57,15 @@ class NodeReports:
 
     def lost_primaries(self, view: View) -> set[str]:
         """Returns the IDs of the primaries' nodes to which a current standby has lost its connection."""
-        states = ((volume.uid, volume.replication.synchronous) for volume in view.volumes.values())
-        return {
-            state.roles.primary_id
-            for uid, state in states
-            if state is not None
-            and state.is_current
-            and (standby := self.get(state.roles.standby_id, uid)) is not None
-            and standby.copy.connection is not DrbdConnection.CONNECTED
-        }
+        node_ids = set()
+        for volume in view.volumes.values():
+            state = volume.replication.synchronous
+            if state is None or not state.is_current:
+                continue
+            standby = self.get(state.roles.standby_id, volume.uid)
+            if standby is not None and standby.copy.connection is not DrbdConnection.CONNECTED:
+                node_ids.add(state.roles.primary_id)
+        return node_ids
 
     def member(self, view: View, volume: Volume, wanted_standby_id: str = "") -> GroupMember:
         """Returns the volume's record with its hosts' reports and states, as the input for ``roles.decisions``."""
@@ -83,4 +83,6 @@ class NodeReports:
 
 
 def _error(report: SyncReport) -> str:
-    return report.copy.error or ("its disk has failed" if report.copy.disk is DrbdDisk.DISKLESS else "")
+    if report.copy.error:
+        return report.copy.error
+    return "its disk has failed" if report.copy.disk is DrbdDisk.DISKLESS else ""

@@ -39,10 +39,14 @@ def service_warnings(view: View, service: Service, former: Service | None) -> It
     for spec, volume in _mounted(view, service):
         is_asked = is_sync(spec.options.get("standby", ""))
         has_one = volume is not None and volume.settings.is_synchronous
-        (synchronous if has_one or is_asked else others).append(spec.name)
+        if has_one or is_asked:
+            synchronous.append(spec.name)
+        else:
+            others.append(spec.name)
         if volume is None and is_asked:
             yield from _too_few_managers(view, spec.name)
-    for name in synchronous[:1]:
+    if synchronous:
+        name = synchronous[0]
         yield from _used_with(name, others)
         if not follows(service.spec.pyswarm):
             yield f"volume {name} cannot fail over while {service.spec.name} has --volume-placement free"
