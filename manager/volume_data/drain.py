@@ -71,6 +71,9 @@ def cleanup(_view: View, _op: Operation) -> Sequence[Order]:
 
 
 def _begin_next_part(tx: Transaction, op: Operation, drain: Drain) -> Operation:
+    """Begins the drain's next move or, once no volume is left, its next copy of backups. Returns the drain as it
+    is to be stored.
+    """
     last, remaining = tx.view.operations.get(drain.move_id), _remaining_volumes(tx.view, drain.node_id)
     op = replace(op, warnings=(*op.warnings, *(last.warnings if last is not None else ())))
     if last is not None and last.spec.kind == records.COPY and last.state is not OperationState.COMPLETED:

@@ -107,8 +107,8 @@ class BackupCatalog(StoreLoop):
         """Waits until each backup store has been read, has failed or is silent, so that no recovery picks an older
         backup than exists.
 
-        ``lost_id`` is a node that is being failed over. Its disk is not waited for, and nothing is if the failover
-        needs only standbys. Raises Unavailable after ``READ_TIMEOUT_S``, and NotLeader.
+        ``lost_id`` is a node that is being failed over, and whose disk is not waited for. If its failover needs
+        only standbys, this returns at once. Raises Unavailable after ``READ_TIMEOUT_S``, and NotLeader.
         """
         end_s = self.clock.monotonic() + READ_TIMEOUT_S
         while self._has_unread(_places(self.store.view) - {Place(node_id=lost_id)}):
@@ -207,6 +207,9 @@ class BackupCatalog(StoreLoop):
             await wait_at_most(target.is_due, self.clock, wait_s)
 
     async def _update(self, place: Place, target: _WatchedStore) -> None:
+        """Scans a store if that is due, writes its records, and completes the backup operations that have waited
+        for those records.
+        """
         waiting = records.awaiting_records(self.store.view).get(place, ())
         try:
             if self.clock.monotonic() >= target.scan_at_s:

@@ -105,6 +105,7 @@ def _with_latest_unchanged_at(view: View) -> Iterator[Backup]:
 
 
 def _refresh(tx: Transaction) -> None:
+    """Gives the copies of each backup the latest time at which its volume was found unchanged."""
     for backup in list(_with_latest_unchanged_at(tx.view))[:MAX_CHANGES]:
         tx.update(backup)
 

@@ -479,6 +479,9 @@ def _warnings(result: BackupResult, snapshot: Snapshot) -> Iterator[str]:
 def _record(
     tx: Transaction, op: Operation, data: _Data, snapshot: Snapshot, backup_set: dict[str, datetime]
 ) -> Backup:
+    """Stores the record of a new backup, and returns it. Raises FailedPrecondition if the node has reported the
+    snapshot of an earlier backup.
+    """
     # The expiry of such a record would delete the earlier backup.
     if any(b.snapshot.id == snapshot.id and b.repository == data.repository for b in tx.view.backups.values()):
         raise FailedPrecondition(f"{data.spec.hostname} has reported an earlier backup as the new one")

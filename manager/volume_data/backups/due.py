@@ -175,7 +175,9 @@ def needs_of_room(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -
 
 
 def _with_surveys(view: View, now: datetime, surveyed: Mapping[str, Surveyed]) -> list[_Scheduled]:
-    """Returns the volumes that have a schedule, each with what is known of its size."""
+    """Returns the volumes that are to get scheduled backups, each with its recent survey, if any, and its known
+    size.
+    """
     volumes = []
     for scheduled in _scheduled(view, now):
         found = surveyed.get(scheduled.volume.id)
@@ -281,8 +283,8 @@ def _next_turn(view: View, together: Sequence[_Scheduled], now: datetime) -> lis
 def _members_to_back_up(
     view: View, turn: Sequence[_Scheduled], now: datetime, plan: BackupPlan
 ) -> list[sets.SetMember]:
-    """Returns the volumes of a turn as set members if any of them needs a backup and all can have one, and else an
-    empty list.
+    """Returns the volumes of a turn (those that one backup takes) as set members if any of them needs a backup and
+    all can have one, and else an empty list.
 
     What has to happen first, or instead, is added to ``plan``: missing surveys, changed obstacles, and the renewal
     of backups whose volumes have not changed.
@@ -390,6 +392,9 @@ def _is_recent(found: Surveyed, scheduled: _Scheduled, now: datetime) -> bool:
 
 
 def _is_unchanged(view: View, backup: Backup, survey: Survey) -> bool:
+    """Returns whether a survey shows that the volume still has the data of this backup, and the backup can be
+    reached.
+    """
     is_up = bool(backup.repository.store) or not is_gone(view, backup.repository.node_id)
     return is_up and bool(survey.fingerprint) and survey.fingerprint == backup.fingerprint
 

@@ -179,6 +179,7 @@ class BackupLoop(StoreLoop):
 
 
 def _matters(event: Event) -> bool:
+    """Returns whether a change of the store may affect which backups are due, expire or are pruned."""
     old, new = event.old, event.new
     if isinstance(old, Volume) and isinstance(new, Volume):
         # Each round of a standby changes ``replication``, which is no reason for a check.
@@ -189,6 +190,7 @@ def _matters(event: Event) -> bool:
 
 
 def _end_failed_restores(tx: Transaction) -> None:
+    """Deletes the records of volumes whose restore has failed, or marks them as failed if they must stay."""
     for volume in schedule.failed_restores(tx.view)[:MAX_CHANGES]:
         if schedule.must_stay(tx.view, volume):
             tx.update(replace(volume, restore=RestoreState.FAILED))

@@ -153,10 +153,10 @@ def _batch(
     reserved_bytes: Callable[[str, int], int] | None,
     avoided: Set[str] = frozenset(),
 ) -> Batch | None:
-    """Returns the next of ``sources`` to copy with the best target that has room, or None.
+    """Returns the next backups among ``sources`` to copy, with the best target that has room for them, or None.
 
     ``reserved_bytes`` tells how much a copy of some size has to leave free on a node. It is None for a drain,
-    whose copies are about to be the only ones.
+    whose copies are about to be the only copies.
     """
     source, own_backups = sources[0].repository, _of_volume(view, sources[0].repository.volume_id)
     home_ids = {volume.node_id for volume in view.volumes.values() if volume.uid == source.volume_id}

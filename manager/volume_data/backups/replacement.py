@@ -203,7 +203,7 @@ def _restores_after_stop(swap: Swap) -> bool:
 
 
 def _after_stop(op: Operation, data: _Data) -> Operation:
-    """Returns the operation at the first step for which its tasks have to stop."""
+    """Returns the operation at the first step for which the volume's tasks have to be stopped."""
     stops = tuple(volume_id(data.node_id, name) for name in (data.swap.name, data.swap.incoming))
     return advanced(op, RESTORING if _restores_after_stop(data.swap) else STOPPING, stops=stops)
 
@@ -249,6 +249,9 @@ def _check_swap(_view: View, op: Operation, data: _Data, _volume_before: Volume)
 
 
 def _swap(view: View, op: Operation, data: _Data, _volume: Volume) -> Run | Wait:
+    """Returns the job that swaps the volume with its new data, which is retried after an error. Waits while the
+    node is down.
+    """
     if data.node_id in view.nodes and is_gone(view, data.node_id):
         return Wait(f"{view.nodes.display_name(data.node_id)}, which is down")
 

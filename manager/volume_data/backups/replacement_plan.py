@@ -148,6 +148,9 @@ def require_name_free(view: View, name: str, node_id: str) -> None:
 
 
 def _require_swappable(view: View, planned: ReplacementPlan, other: Volume) -> None:
+    """Raises FailedPrecondition unless the volume ``other`` can exchange its data with the planned volume on that
+    node.
+    """
     volume, node = planned.volume, planned.node
     ref, own_settings, other_settings = (
         on_host(hostname_of(view, other), other.spec.name),

@@ -58,7 +58,9 @@ def copies_to_drop(view: View, needs: Sequence[NeededRoom], now: datetime) -> li
 
 
 def is_being_made(view: View, need: NeededRoom, now: datetime) -> bool:
-    """Returns whether a backup does not fit yet, but will once second copies are gone."""
+    """Returns whether room is being made for a backup: it does not fit on a node yet, but will once second copies
+    of other backups are deleted there.
+    """
     return any(free_bytes(view, room.node_id) <= room.size_bytes for room in _rooms_for(view, need, now))
 
 
@@ -162,8 +164,9 @@ def _cleared(
 
 
 def _size_bytes(copies: Sequence[Backup]) -> int:
-    """Estimates the disk space of copies, which are sorted by age: in each repository, all of the oldest backup
-    and what the later backups have added."""
+    """Estimates the disk space of backups, which are sorted by age: in each repository, the whole size of the
+    oldest backup and what the later backups have added.
+    """
     size_bytes = 0
     for oldest, *later in records.by_repository(copies).values():
         size_bytes += oldest.snapshot.size_bytes + sum(backup.snapshot.added_bytes for backup in later)

@@ -2,7 +2,8 @@
 
 1. Volumes on one node form a set if one task writes them, or if they are in one group (which moves and fails over
    together).
-2. A volume joins only if its schedule allows a pause of its tasks, or if snapshots make a pause unnecessary.
+2. A volume joins scheduled sets only if its schedule allows a pause of its tasks, or if snapshots make a pause
+   unnecessary.
 3. A task whose volumes need a long pause has a set of its own, so that the rest of its group is not paused for so
    long.
 4. A set has no record of its own. Each new backup names all members in ``Backup.backup_set``.

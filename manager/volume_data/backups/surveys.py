@@ -96,7 +96,9 @@ class Surveys:
         self._slots_by_node, self._awaited, self.found, self.slow = {}, {}, {}, set()
 
     async def _survey(self, volume: Volume) -> None:
-        """Runs a volume's survey when its node has a free slot, and gives the slot up if the survey is slow."""
+        """Runs a volume's survey once its node runs fewer surveys than the limit. A survey that becomes slow
+        continues, but no longer counts toward that limit.
+        """
         ended = asyncio.Event()
         async with self._slots_by_node.setdefault(volume.node_id, asyncio.Semaphore(_MAX_AT_ONCE_PER_NODE)):
             self._tasks.spawn(self._ask(volume), "survey job").add_done_callback(lambda _task: ended.set())

@@ -129,6 +129,9 @@ class RepositoryRelay:
         return await self._execute(repository, RepositoryAccess.DELETE, request, body)
 
     async def _serve_node(self, node_id: str, encoded: bytes, stream: ByteStream) -> None:
+        """Checks a node's grant for one of restic's requests, carries the request out, and writes the response to
+        the stream.
+        """
         try:
             asked = msgspec.msgpack.decode(encoded, type=RelayRequest)
         except UNREADABLE_DATA as exc:
@@ -183,6 +186,9 @@ class RepositoryRelay:
         return result
 
     async def _serve_disk(self, node_id: str, call_id: bytes, stream: ByteStream) -> None:
+        """Serves the stream of a node that was asked to carry out a request on its disk: sends it the request's
+        body, and reads the response.
+        """
         call = self._disk_calls.get(call_id.decode(errors="replace"))
         if call is None or call.node_id != node_id:
             raise PermissionDenied("this node was not asked for this file")

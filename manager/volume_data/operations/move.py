@@ -178,6 +178,10 @@ def _catch_up(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
 
 
 def _demote(_view: View, op: Operation, move: VolumeMove) -> Run:
+    """Returns the step that asks the source to unmount its synchronous volumes, so that their standbys can take
+    over.
+    """
+
     def then(tx: Transaction, _results: Sequence[bytes]) -> Operation:
         volumes = [volume for volume in _checked_sources(tx.view, move) if volume.spec.name in move.synchronous]
         if switchover.wait_until_current(tx.view, volumes, move.target_id, op.created_at):
@@ -204,6 +208,10 @@ def _await_promotion(view: View, op: Operation, move: VolumeMove) -> Run | Wait:
 
 
 def _measure(_view: View, op: Operation, move: VolumeMove) -> Run:
+    """Returns the job in which the source describes the volumes to copy. Their sizes and file systems are then
+    stored.
+    """
+
     def then(tx: Transaction, results: Sequence[bytes]) -> Operation:
         found = result_of(actions.MEASURE_MOVE, results[0])
         if [moved.name for moved in found] != [moved.name for moved in move.volumes]:
@@ -321,6 +329,9 @@ def _install(view: View, op: Operation, move: VolumeMove) -> Run:
 
 
 def _switch(tx: Transaction, volume: Volume, target_id: str, epoch: int) -> None:
+    """Moves a volume's record to the target. Raises FailedPrecondition if a task has started on the volume since
+    its last copy.
+    """
     if tasks_using(tx.view, volume):
         raise FailedPrecondition(f"a task has started on volume {volume.spec.name} after the last copy")
     replication = replicas.promoted(volume.replication, target_id, epoch) if epoch else volume.replication

@@ -93,6 +93,7 @@ def why_not_restorable(
 
 
 def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> RestoreRefusal | None:
+    """Returns why a path cannot be restored at a place where no record of it is replaced, or None if it can."""
     if reason := info.left_out or info.refusal or (info.share and "is on a network file system"):
         return RestoreRefusal(f"{ref} {one_line(reason, _MAX_REASON_CHARS)}", "change that, or add a node")
     if info.state is PathState.DATA and not may_have_data:
@@ -101,6 +102,7 @@ def _why_not_elsewhere(ref: str, info: PathInfo, *, may_have_data: bool) -> Rest
 
 
 def _why_not_in_place(record: Volume, info: PathInfo, hostname: str) -> RestoreRefusal | None:
+    """Returns why a recorded path cannot be restored in place, judged by its node's report, or None if it can."""
     path = record.spec.name
     ref = on_host(hostname, path)
     adopt = quoted_command("pyswarm volume adopt", ref)

@@ -132,7 +132,9 @@ def _stored_obstacle(candidate: _Candidate) -> str:
 
 
 def _has_no_size_limit(candidate: _Candidate) -> bool:
-    """Returns whether a volume has a schedule of its own, and has had its first backup."""
+    """Returns whether an automatic backup takes a volume whatever its size, as it has a schedule of its own and
+    has had its first backup.
+    """
     return bool(candidate.volume.settings.backup_every_s and candidate.backups)
 
 

@@ -259,12 +259,18 @@ def _continue_parts(tx: Transaction, op: Operation, state: _State, step: str) ->
 
 
 def _give_up(tx: Transaction, op: Operation, state: _State, error: str) -> Operation:
+    """Cancels the replacements that still run, and returns the restore at the step that starts the services on
+    their old data.
+    """
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.aborted(part, ""))
     return steps.advanced(op, _STARTING, replace(state, error=f"{error}; no data was changed"), stops=())
 
 
 def _swapped(tx: Transaction, op: Operation, state: _State, parts: Sequence[Operation]) -> Operation:
+    """Completes the replacements that have swapped, and returns the restore at its next step. If any replacement
+    has failed, the restore fails, and the services stay stopped.
+    """
     op = replace(op, warnings=(*op.warnings, *(warning for part in parts for warning in part.warnings)))
     for part in list(_running_parts(tx.view, state)):
         tx.update(steps.completed(part, part.result))

@@ -8,8 +8,8 @@ higher epoch is the newer. The rules:
    node reboots.
 3. A mountable copy of an earlier epoch on another node is set aside under another name. A copy of a later epoch is
    reported, unless it is an unused leftover of a failed move or failover.
-4. A received copy is deleted only while the volume, and any standby that it should have, can be reached, or after
-   a user has removed the volume.
+4. A received copy with data is deleted only while the volume, and any standby that it should have, can be reached,
+   or after a user has removed the volume.
 5. A copy that may be the last, or may have writes that the volume lacks, is *released*: it becomes an ordinary
    volume.
 6. The copies of a volume are left alone while an operation uses it.

@@ -117,6 +117,9 @@ class ReplicaInventory:
             raise errors[0]
 
     async def _set_aside(self, volume: Volume, copy: OutdatedCopy) -> None:
+        """Has a node rename its outdated copy of a volume if it can, and then forgets that copy. An overwritten
+        copy is only forgotten.
+        """
         if can_set_aside(self._store.view, volume, copy):
             if await self._may_have_moved_out(volume, copy.node_id):
                 return

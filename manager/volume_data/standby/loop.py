@@ -130,6 +130,7 @@ class StandbyLoop(StoreLoop):
             )
 
     async def _keep_state(self, volume: Volume) -> None:
+        """Updates a volume's stored replication state, and stops its tasks while another node has a newer copy."""
         await update_state(self.store, volume, self._present_state)
         if volume.replication.newer_node_id:
             if any(task.is_wanted for task in tasks_using(self.store.view, volume)):

@@ -82,6 +82,9 @@ class Rounds:
             await update_states(self._store, volumes, lambda stored: replace(stored.replication, error=error))
 
     async def _attempt(self, volumes: Sequence[Volume]) -> None:
+        """Chooses the target, waits until rounds are not paused, and runs one round. A pause that begins meanwhile
+        interrupts the round.
+        """
         target_id = self._choose(volumes)
         while self._is_paused(volumes, target_id):
             await self._clock.sleep(_POLL_S)
@@ -112,6 +115,9 @@ class Rounds:
         return target_id
 
     async def _prepare(self, key: str, volume: Volume, target_id: str) -> None:
+        """Has the target node prepare to receive the volume. A node that refuses is left out for
+        ``REFUSED_S``.
+        """
         if is_gone(self._store.view, volume.node_id):
             # The copy would stay empty, and take the room that the volume's recovery needs.
             raise FailedPrecondition("the volume's node is down")
