@@ -1,1 +1,3 @@
-"""Rules about services that several components share: labels, ports, schedules, readiness and stop reasons."""
+"""Rules about services that several components share: labels, ports, schedules, readiness, stop reasons, and which
+services stay on one host.
+"""

@@ -6,10 +6,11 @@ stored, so a volume that is no longer mounted has left its group, although the s
 """
 
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from typing import NamedTuple, Protocol, TypeVar
 
 from pyswarm.common.docker.templates import has_template
+from pyswarm.common.services.colocation import find_group
 from pyswarm.common.types import Service, Task, Volume
 from pyswarm.manager.resources.volume_records.image_mounts import with_image_volumes
 from pyswarm.manager.resources.volume_records.locations import follows_by_name, locate
@@ -67,6 +68,11 @@ def slot_count(service: Service) -> int:
     """How many tasks of a service that is not global run at once."""
     spec = service.spec
     return min(spec.max_concurrent, spec.completions) if spec.mode.is_job else spec.replicas
+
+
+def _slots_of(service: Service) -> list[Slot]:
+    """Returns the slots of a service that is not global. A service without replicas still has its first slot."""
+    return [Slot(service.id, number) for number in range(1, max(slot_count(service), 1) + 1)]
 
 
 def next_task(service: Service, slot: int, node_id: str = "") -> Task:
@@ -146,30 +152,48 @@ class Groups:
         return groups
 
     def _joined(self, first: Iterable[Slot], volumes: dict[str, Volume]) -> Group:
-        slots = set(first)
-        unvisited, unmade = sorted(slots), set[str]()
-        while unvisited:
-            slot = unvisited.pop()
-            if slot.number:
-                linked = {Slot(other, slot.number) for other in self._networks.get(slot.service_id, ())}
-                for other in self.proxied.get(slot.service_id, ()):
-                    linked |= {Slot(other, n) for n in range(1, max(slot_count(self._services[other]), 1) + 1)}
-                unvisited += sorted(linked - slots)
-                slots |= linked
-            for name in self._mounted(slot):
-                volume = self._volume(slot, name)
-                if volume is not None and volume.id not in volumes:
-                    volumes[volume.id] = volume
-                elif volume is None and name not in unmade and self._is_by_name(slot):
-                    unmade.add(name)
-                else:
-                    continue
-                joined = set(self._users(name, volume)) - slots
-                slots |= joined
-                unvisited += sorted(joined)
-        ordered = tuple(sorted(slots))
-        services = {slot.service_id: self._services[slot.service_id] for slot in ordered}
-        return Group(ordered, services, tuple(volumes.values()))
+        """Returns the group of the ``first`` slots. Its volumes begin with ``volumes``, which is added to."""
+        slots = find_group(
+            first,
+            network_peers=self._network_peers,
+            proxy_peers=self._proxy_peers if self.proxied else None,
+            data_users=partial(self._users_of_new_volumes, volumes, set()),
+        )
+        services = {slot.service_id: self._services[slot.service_id] for slot in slots}
+        return Group(tuple(slots), services, tuple(volumes.values()))
+
+    def _network_peers(self, slot: Slot) -> set[Slot]:
+        """Returns the slots with the same number in the service's owner or sidecars."""
+        if not slot.number or slot.service_id not in self._networks:
+            return set()
+        return {Slot(service_id, slot.number) for service_id in self._networks[slot.service_id]}
+
+    def _proxy_peers(self, slot: Slot) -> set[Slot]:
+        """Returns all slots of the proxies in front of the slot's service, and of the services behind it."""
+        peers: set[Slot] = set()
+        if slot.number:
+            for service_id in self.proxied.get(slot.service_id, ()):
+                peers.update(_slots_of(self._services[service_id]))
+        return peers
+
+    def _users_of_new_volumes(
+        self, volumes: dict[str, Volume], uncreated_names: set[str], slot: Slot
+    ) -> list[set[Slot]]:
+        """Returns the users of each volume that the slot mounts and that the search has not met yet.
+
+        Adds each such volume to ``volumes``, or its name to ``uncreated_names`` if the slot has no volume for it.
+        """
+        users = []
+        for name in self._mounted(slot):
+            volume = self._volume(slot, name)
+            if volume is not None and volume.id not in volumes:
+                volumes[volume.id] = volume
+            elif volume is None and name not in uncreated_names and self._is_by_name(slot):
+                uncreated_names.add(name)
+            else:
+                continue
+            users.append(self._users(name, volume))
+        return users
 
     def _mounted(self, slot: Slot) -> list[str]:
         service = self._services.get(slot.service_id)
@@ -188,15 +212,21 @@ class Groups:
         found = locate(task, self._named.get(name, ()), self._services.get)
         return found[0] if len(found) == 1 else None
 
-    def _users(self, name: str, volume: Volume | None) -> Iterator[Slot]:
+    def _users(self, name: str, volume: Volume | None) -> set[Slot]:
         """The slots that mount a volume or, without one, would share the one that is made."""
-        for claim in volume.claims if volume is not None else ():
-            if name in self._mounted(slot := Slot(claim.service_id, claim.slot)):
-                yield slot
+        users = set()
+        if volume is not None:
+            for claim in volume.claims:
+                slot = Slot(claim.service_id, claim.slot)
+                if name in self._mounted(slot):
+                    users.add(slot)
         for slot in self._sharing.get(name, ()):
+            if slot in users:
+                continue
             found = self._volume(slot, name)
             if (found and found.id) == (volume and volume.id) and name in self._mounted(slot):
-                yield slot
+                users.add(slot)
+        return users
 
     @cached_property
     def _services(self) -> dict[str, Service]:
@@ -222,10 +252,12 @@ class Groups:
         found: dict[str, list[Slot]] = {}
         for service in filter(follows_by_name, self._services.values()):
             sources = [mount.source for mount in service.spec.task_template.container_spec.mounts]
-            is_templated = any(map(has_template, sources))
-            for number in range(1, max(slot_count(service), 1) + 1) if sources else ():
-                slot = Slot(service.id, number)
-                for name in self._mounted(slot) if is_templated or service.paths else sources:
+            if not sources:
+                continue
+            names_differ_from_sources = any(map(has_template, sources)) or bool(service.paths)
+            for slot in _slots_of(service):
+                names = self._mounted(slot) if names_differ_from_sources else sources
+                for name in names:
                     found.setdefault(name, []).append(slot)
         return found
 

@@ -7,6 +7,7 @@ on each node, and a slot keeps the one that it has claimed.
 from collections.abc import Callable, Collection
 
 from pyswarm.common.docker.labels import PROJECT_LABEL
+from pyswarm.common.services.colocation import needs_several_hosts
 from pyswarm.common.types import Service, Task, Volume, VolumeClaim
 from pyswarm.common.types.volume import RestoreState, VolumeSettings
 from pyswarm.common.volumes.names import is_path
@@ -23,7 +24,7 @@ def follows_by_name(service: Service | None) -> bool:
     spec = service.spec
     if spec.mode.is_global or not follows(spec.pyswarm):
         return False
-    return not 0 < spec.task_template.placement.max_replicas < spec.replicas
+    return not needs_several_hosts(spec.replicas, spec.task_template.placement.max_replicas)
 
 
 def follows_data(task: Task, find: FindService) -> bool:

@@ -8,6 +8,7 @@ from pyswarm.cli.composefile.cluster.mounts.storage import ServiceGroup
 from pyswarm.cli.composefile.syntax.merge import Config
 from pyswarm.common.docker.engine_socket import ENGINE_SOCKETS
 from pyswarm.common.docker.volume_drivers import uses_host_disk
+from pyswarm.common.services.colocation import needs_several_hosts
 
 #: In the name of a volume that each replica has for itself.
 SLOT = "{{.Task.Slot}}"
@@ -18,8 +19,8 @@ _SYSTEM_PATHS = ENGINE_SOCKETS | {"/", "/dev", "/etc/localtime", "/etc/timezone"
 def is_spread(service: Config) -> bool:
     """Whether the file asks for tasks on several hosts, which cannot share a directory."""
     deploy = service.get("deploy", {})
-    most: int = deploy.get("placement", {}).get("max_replicas_per_node", 0)
-    return str(deploy.get("mode")).startswith("global") or 0 < most < _replicas(service)
+    max_per_node: int = deploy.get("placement", {}).get("max_replicas_per_node", 0)
+    return str(deploy.get("mode")).startswith("global") or needs_several_hosts(_replicas(service), max_per_node)
 
 
 def group_of(

@@ -7,6 +7,7 @@ from pyswarm.cli.composefile.cluster.mounts.host_paths import HostPath
 from pyswarm.cli.composefile.cluster.mounts.paths import ClientPaths
 from pyswarm.cli.composefile.syntax.value import ComposeError
 from pyswarm.common.docker.recorded_paths import is_below
+from pyswarm.common.services.colocation import find_group
 
 #: On a volume that stands for a directory of the client, its portable path.
 SOURCE_LABEL = "pyswarm.compose.source"
@@ -41,15 +42,17 @@ class ServiceGroup(NamedTuple):
     has_tmpfs: bool
     owners: frozenset[str] = frozenset()
 
-    def meets(self, other: "ServiceGroup", is_apart: IsApart) -> bool:
-        """Whether one would see what the other writes, or they share a network."""
-        if self.owners & other.owners:
+    def shares_data(self, other: "ServiceGroup", is_apart: IsApart) -> bool:
+        """Returns whether the groups mount the same volume, or overlapping paths of which one is written to."""
+        if not set(self.volumes).isdisjoint(other.volumes):
             return True
-        return not set(self.volumes).isdisjoint(other.volumes) or any(
-            (writes or other_writes) and _overlap(min(path, other_path), max(path, other_path), is_apart)
-            for path, writes in self.paths.items()
-            for other_path, other_writes in other.paths.items()
-        )
+        for path, is_written in self.paths.items():
+            for other_path, is_other_written in other.paths.items():
+                # A directory sorts before the paths in it.
+                outer, inner = sorted((path, other_path))
+                if (is_written or is_other_written) and _overlap(outer, inner, is_apart):
+                    return True
+        return False
 
 
 def _overlap(outer: str, inner: str, is_apart: IsApart) -> bool:
@@ -87,14 +90,33 @@ def merged(
     """Joins the groups that share data, directly or through others."""
     groups: list[ServiceGroup] = []
     for single in singles:
-        met = [group for group in groups if group.meets(single, is_apart)]
-        groups = [group for group in groups if group not in met]
-        groups.append(_joined([*met, single]) if met else single)
+        groups = _with_service(groups, single, is_apart)
     return groups
 
 
+def _with_service(earlier: list[ServiceGroup], single: ServiceGroup, is_apart: IsApart) -> list[ServiceGroup]:
+    """Returns the groups after one more service is added. The group that has this service comes last."""
+    groups = dict(enumerate([*earlier, single]))
+
+    def network_peers(index: int) -> set[int]:
+        return {other for other, group in groups.items() if group.owners & groups[index].owners}
+
+    def data_users(index: int) -> list[set[int]]:
+        others = groups.keys() - {index}
+        return [{other for other in others if groups[other].shares_data(groups[index], is_apart)}]
+
+    members = find_group([len(earlier)], network_peers=network_peers, proxy_peers=None, data_users=data_users)
+    if len(members) == 1:
+        return [*earlier, single]
+    unaffected = [group for index, group in groups.items() if index not in members]
+    return [*unaffected, _joined([groups[index] for index in members])]
+
+
 def _joined(groups: list[ServiceGroup]) -> ServiceGroup:
-    paths = {path: any(other.paths.get(path) for other in groups) for group in groups for path in group.paths}
+    paths: dict[str, bool] = {}
+    for group in groups:
+        for path, is_written in group.paths.items():
+            paths[path] = paths.get(path, False) or is_written
     services = sorted(name for group in groups for name in group.services)
     volumes = sorted({name for group in groups for name in group.volumes})
     has_tmpfs = any(group.has_tmpfs for group in groups)

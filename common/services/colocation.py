@@ -1,0 +1,63 @@
+"""Decides which services stay on one host, for the client and for the managers. Pure.
+
+Two members are in one *group*, and so run on one host, if:
+
+1. they share a network namespace, as a sidecar does with its owner,
+2. one is a Traefik proxy whose Docker provider has to see the other's container,
+3. they use the same data on a host's disk, or
+4. a chain of such links connects them through other members.
+
+A service that asks for several hosts shares no data in this sense, as each of its hosts has its own.
+
+The callers differ on purpose:
+
+- *Members.* ``compose up`` groups the services of one Compose file, before they exist. The managers group the
+  slots (numbered replicas) of all services, because each slot can have a volume of its own.
+- *Traefik.* Only the managers apply rule 2. A proxy also serves other projects, which the Compose file does not
+  show, so ``compose up`` only marks the proxy with a label.
+- *Data.* ``compose up`` compares the names of volumes, including tmpfs volumes, and the host paths that one of the
+  two members writes to. The managers compare their records of volumes and paths. Data without a record is unknown
+  to them, so ``compose up`` holds its services together with a constraint.
+"""
+
+from collections.abc import Callable, Iterable, Set
+from typing import TypeVar
+
+#: A position in a list, or a named tuple such as a slot. Members are sorted, so that the result is deterministic.
+Member = TypeVar("Member", bound=int | tuple[str, int])
+
+
+def needs_several_hosts(replicas: int, max_replicas_per_node: int) -> bool:
+    """Returns whether a replicated service has more replicas than one host may run. 0 means no limit."""
+    return 0 < max_replicas_per_node < replicas
+
+
+def find_group(
+    first: Iterable[Member],
+    *,
+    network_peers: Callable[[Member], Set[Member]],
+    proxy_peers: Callable[[Member], Set[Member]] | None,
+    data_users: Callable[[Member], Iterable[Set[Member]]],
+) -> list[Member]:
+    """Returns the ``first`` members and all members that have to be on their host, sorted.
+
+    Each of the functions is called once for each member of the group, in a deterministic order:
+
+    - ``network_peers`` returns the members that share the member's network namespace.
+    - ``proxy_peers`` returns the proxies in front of the member, and the members behind it if it is a proxy. None
+      leaves proxies out of the rule.
+    - ``data_users`` returns the members that share data with the member, as any number of sets, such as one for
+      each volume.
+    """
+    members = set(first)
+    unvisited = sorted(members)
+    while unvisited:
+        member = unvisited.pop()
+        peers = network_peers(member)
+        if proxy_peers is not None:
+            peers = peers | proxy_peers(member)
+        for linked in (peers, *data_users(member)):
+            if not linked <= members:
+                unvisited += sorted(linked - members)
+                members.update(linked)
+    return sorted(members)
