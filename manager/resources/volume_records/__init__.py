@@ -1,4 +1,10 @@
-"""Keeps tasks on the nodes that have their volumes' data: knows which slot has data in which volume, and where."""
+"""Keeps tasks on the nodes that have their volumes' data, by recording which slot has data in which volume.
+
+- A *record* is the stored ``Volume`` object for one named volume or one host path on one node.
+- A *slot* is a numbered replica of a service, which successive tasks fill. A global service's tasks have slot 0.
+- A *claim* in a record says that a slot keeps data there. It keeps the slot's tasks on that node.
+- A *free* service has ``--volume-placement free``. Like a global service, it does not follow its data.
+"""
 
 from pyswarm.manager.resources.volume_records.claims import (
     claims_for,

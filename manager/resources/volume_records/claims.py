@@ -1,7 +1,9 @@
-"""Keeps the records of volumes, and of the slots that have data in them. A claim is made when a task is placed.
+"""Maintains the records of volumes and their claims, which say which service slots have data in each volume.
 
-A record outlives its tasks, services and node: only the removal of the volume deletes it. When a service is
-removed, its claims stay without the service's id, and ``locations.py`` says what they mean to a later one.
+- A claim is made when a task is placed on a node.
+- A record outlives its tasks and its services, and its node too if a task may want the data back.
+- When a service is removed, its claims stay, without the service's id. ``locations.py`` says what they mean to a
+  later service.
 """
 
 from msgspec.structs import replace
@@ -43,10 +45,10 @@ from pyswarm.manager.resources.volume_records.successors import as_successor, pr
 
 
 def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
-    """The volumes that change, or are made, when ``task`` is placed on ``node_id``.
+    """Returns the new and changed volume records that placing ``task`` on ``node_id`` requires. Stores nothing.
 
-    A slot has its data in one place, so its claims on other nodes are given up. A global service has data on every
-    node.
+    A slot has its data in one place, so its claims on volumes of the same names on other nodes are given up. A
+    global service has data on every node.
     """
     if not task.service_id:
         return []
@@ -67,6 +69,9 @@ def claims_for(view: View, task: Task, node_id: str) -> list[Volume]:
 
 
 def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Volume]:
+    """Returns the records of this name that the slot has claimed, each without that claim. The record with the id
+    ``here`` is left out.
+    """
     return [
         replace(volume, claims=tuple(c for c in volume.claims if not is_same_slot(c, claim)))
         for volume in view.volumes.claimed_by(claim, name)
@@ -75,7 +80,9 @@ def _moved_away(view: View, name: str, claim: VolumeClaim, here: str) -> list[Vo
 
 
 def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
-    """Whether ``other`` is the same slot's claim, or that of an earlier service of the same name."""
+    """Returns whether ``other`` is a claim of the same slot as ``claim``: of the same service, or of a removed
+    service of the same name.
+    """
     if other.slot != claim.slot:
         return False
     return other.service_id == claim.service_id or (
@@ -84,7 +91,11 @@ def is_same_slot(other: VolumeClaim, claim: VolumeClaim) -> bool:
 
 
 def keep(tx: Transaction, task: Task, node_id: str) -> None:
-    """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``."""
+    """Records where a task's slot keeps its data, in the transaction that places the task on ``node_id``.
+
+    It stores the slot's claims, completes the volumes' records, and writes into the task what its agent has to
+    know about those volumes.
+    """
     if not task.service_id or not task.spec.container_spec.mounts:
         return
     before = (tx.view.volumes.get(volume_id(node_id, spec.name)) for spec in named_volumes(task))
@@ -118,13 +129,16 @@ def keep(tx: Transaction, task: Task, node_id: str) -> None:
 
 
 def may_be_made(view: View, task: Task, volume: Volume) -> bool:
-    """Whether the task starts with an empty volume if its node has lost this one."""
+    """Returns whether the task may start with a new, empty volume if its node has lost this volume."""
     if needs_data(task, volume, view.services.get):
         return False
     return "device" in volume.spec.options or not copies_of(view, volume)
 
 
 def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
+    """Returns what a task's agent is told about the volume. If the volume is yet to be created in place of a
+    removed volume, that includes its ``uid`` and epoch.
+    """
     told = for_task(volume.spec.name, volume.settings, has_data=volume.has_data)
     if volume.has_data or not (volume.replication.epoch and tx.can_store(features.OUTDATED_COPIES)):
         return replace(told, is_labelled=volume.is_labelled, mount_point=volume.mount_point)
@@ -132,7 +146,9 @@ def _for_task(tx: Transaction, volume: Volume) -> TaskVolume:
 
 
 def note_created(tx: Transaction, task: Task) -> None:
-    """Records that the volumes of a task exist, as its container does."""
+    """Marks the records of a task's volumes as having data. Call it once the task's container exists, because the
+    engine has then created the volumes.
+    """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
         if volume is not None and volume.uid and not volume.has_data and not volume.restore.is_incomplete:
@@ -140,7 +156,7 @@ def note_created(tx: Transaction, task: Task) -> None:
 
 
 def put_volume(tx: Transaction, volume: Volume) -> Volume:
-    """Stores the record, in place of any with its id, and returns it."""
+    """Creates the record, or overwrites the record with the same id. Returns the record as it is stored."""
     if (present := tx.view.volumes.get(volume.id)) is None:
         tx.create(volume)
     else:
@@ -149,7 +165,7 @@ def put_volume(tx: Transaction, volume: Volume) -> Volume:
 
 
 def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
-    """Whether the task has to follow data that is on another node than ``node_id``."""
+    """Returns whether the task has to use a volume that is on another node than ``node_id``."""
     claim, by_name = claim_of(task), in_project(task, view.services.get)
     for spec in named_volumes(task):
         volumes = volumes_named(view, spec.name) if by_name else view.volumes.claimed_by(claim, spec.name)
@@ -159,12 +175,16 @@ def has_data_elsewhere(view: View, task: Task, node_id: str) -> bool:
 
 
 def volumes_named(view: View, name: str) -> list[Volume]:
-    """The volumes of that name on all nodes. Unlike other names, a volume's is case-sensitive."""
+    """Returns the volumes of exactly this name on all nodes. Unlike the names of other objects, a volume's name is
+    case-sensitive.
+    """
     return [volume for volume in view.volumes.named(name) if volume.spec.name == name]
 
 
 def release_service(tx: Transaction, service: Service) -> None:
-    """Gives up the claims of a service that is removed."""
+    """Updates the volume records for a service that is being removed. Its claims lose the service's id, so that
+    they no longer bind a task, and the volumes of its image note whether they were in use.
+    """
     for stored in list(tx.view.volumes.values()):
         volume = with_shadowing(stored, service)
         if any(claim.service_id == service.id for claim in volume.claims):
@@ -174,9 +194,13 @@ def release_service(tx: Transaction, service: Service) -> None:
 
 
 def _released(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[VolumeClaim, ...]:
+    """Returns the claims as they are once the service is removed: the service's own claims keep its name, but lose
+    its id. The claims of a one-off service (``compose run``) are dropped, unless the volume has no others.
+    """
     name = service.spec.name
     if ONE_OFF_LABEL in service.spec.labels:
-        # No service gets that name again. A last claim stays, as a volume without one gets no default backups.
+        # No service will get that name again. A volume's last claim stays, because a volume without claims gets no
+        # default backups.
         if others := tuple(c for c in claims if c.service_id != service.id):
             return others
         name = name.rpartition("-run-")[0] or name
@@ -188,13 +212,18 @@ def _released(claims: tuple[VolumeClaim, ...], service: Service) -> tuple[Volume
 
 
 def binds(view: View, claim: VolumeClaim) -> bool:
-    """Whether the claim keeps the tasks of a slot on its node."""
+    """Returns whether the claim keeps a slot's tasks on the volume's node. The claims of removed, global and free
+    services do not.
+    """
     return is_binding(claim, view.services.get)
 
 
 def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = None) -> None:
-    """Marks the volumes of a node that is ``removed``, or deletes them if that cannot be stored. Those that only
-    global and free services have used go with their node, unless they have copies."""
+    """Updates the volume records of a node that is being removed.
+
+    A record that a task may want back is marked with ``removed``. All other records are deleted. ``removed`` is
+    None if the managers cannot store that mark yet, and every record is then deleted.
+    """
     for volume in [volume for volume in tx.view.volumes.values() if volume.node_id == node_id]:
         if removed is not None and outlives_node(tx.view, volume):
             tx.update(replace(volume, removed_node=removed))
@@ -203,14 +232,20 @@ def forget_node(tx: Transaction, node_id: str, removed: RemovedNode | None = Non
 
 
 def outlives_node(view: View, volume: Volume) -> bool:
-    """Whether a task may want the volume back after its node was removed."""
+    """Returns whether a volume's record is kept after its node is removed. It is kept if the volume has a backup
+    or standby, or was used other than only by global and free services.
+    """
     is_used = bool(volume.claims) or volume.has_data
     return (is_used and not is_per_node(volume, view.services.get)) or bool(copies_of(view, volume))
 
 
 def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: bool = False) -> None:
-    """Deletes a volume that was removed from its node. The claim of a task that was placed there meanwhile stays,
-    as it has a new volume of that name."""
+    """Deletes the record of a volume that was removed from its node.
+
+    If a claiming slot has a task on that node, the task gets a new volume of that name. The record then stays with
+    that claim, and is reset to describe an empty volume. ``is_given_up`` says that the node has not answered, and
+    may still have the data.
+    """
     volume = tx.view.volumes.get(volume_id(node_id, name))
     if volume is None:
         return
@@ -229,7 +264,9 @@ def release_volume(tx: Transaction, node_id: str, name: str, *, is_given_up: boo
 
 
 def _remove_standby(tx: Transaction, volume: Volume) -> None:
-    """Stores that a synchronous standby is to be deleted, as its node may be down."""
+    """Records that the volume's synchronous standby, if any, is to be deleted. The order is stored because the
+    standby's node may be down.
+    """
     state, cluster = volume.replication.synchronous, tx.view.cluster
     if state is not None and state.roles.standby_id and cluster is not None:
         copy = RemovedStandby(uid=volume.uid, name=volume.spec.name, node_id=state.roles.standby_id, state=state)
@@ -237,7 +274,12 @@ def _remove_standby(tx: Transaction, volume: Volume) -> None:
 
 
 def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Volume:
-    """A removed volume that is restored under its name is the same volume again, so that its backups count."""
+    """Returns a restored volume's record with the ``uid`` of the removed volume that the backup was taken from, so
+    that the earlier backups count for it.
+
+    The record is unchanged if the backup is restored under another name, or if a volume with that ``uid`` still
+    exists.
+    """
     if backup is None or backup.spec.name != restored.spec.name or not tx.can_store(features.REPLACED_VOLUMES):
         return restored
     uid = backup.repository.volume_id
@@ -247,8 +289,9 @@ def with_history(tx: Transaction, restored: Volume, backup: Backup | None) -> Vo
 
 
 def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
-    """Gives up a volume whose node does not answer, and the tasks that may still use it there, so that nothing
-    waits for them any more."""
+    """Releases the record of a volume whose node does not answer, so that nothing waits for the volume any more.
+    The tasks that may still use it there are given up too, if they are no longer wanted or the node is gone.
+    """
     volume = tx.view.volumes.get(volume_id(node_id, name))
     for claim in volume.claims if volume is not None else ():
         for task in users_of(tx.view, claim, node_id):
@@ -258,8 +301,12 @@ def give_up_volume(tx: Transaction, node_id: str, name: str) -> None:
 
 
 def release_rejected(tx: Transaction, task: Task) -> None:
-    """Gives up the claims that were made for a rejected task. Its container never ran, so these volumes have no
-    data unless that is known, and may not even exist."""
+    """Removes the claims that were made for a task which its node has rejected, and deletes records that have no
+    claim left.
+
+    The task's container never ran, so these volumes may not even exist. A record that is known to have data is
+    left alone, and so is a claim that another task of the slot uses.
+    """
     for spec in named_volumes(task):
         volume = tx.view.volumes.get(volume_id(task.node_id, spec.name))
         if volume is None or volume.has_data or all(claim.first_task != task.id for claim in volume.claims):
@@ -273,10 +320,11 @@ def release_rejected(tx: Transaction, task: Task) -> None:
 
 
 def _is_used(view: View, claim: VolumeClaim, node_id: str) -> bool:
+    """Returns whether the claiming slot has a task that may still run on the node."""
     return bool(users_of(view, claim, node_id))
 
 
 def users_of(view: View, claim: VolumeClaim, node_id: str) -> list[Task]:
-    """The claiming slot's tasks that may still run on the node."""
+    """Returns the tasks of the claiming slot that are placed on the node and have not ended."""
     tasks = view.tasks.by_slot(claim.service_id, claim.slot or node_id)
     return [t for t in tasks if t.node_id == node_id and t.is_placed and not t.status.state.ended]

@@ -1,4 +1,6 @@
-"""Finds the copies of a volume that could replace it, and words the commands for that. Pure."""
+"""Finds the backups and standbys that could replace a lost volume, and writes the commands and advice for using
+them. Pure.
+"""
 
 from collections.abc import Iterable
 from datetime import UTC, datetime
@@ -18,12 +20,17 @@ from pyswarm.manager.resources.volume_records.groups import group_of, left_behin
 from pyswarm.manager.resources.volume_records.outdated import is_unsent
 from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_gone
 
-#: The time of a synchronous standby that has every write.
+#: The value of ``RecoveryCopy.at`` for a synchronous standby that has every write. It sorts as newer than any
+#: other copy.
 CURRENT = datetime.max.replace(tzinfo=UTC)
 
 
 class RecoveryCopy(NamedTuple):
-    """A backup, or else the standby. It has all that was written before ``at``. ``node_id`` is empty in S3."""
+    """A copy from which a volume can be recovered: a backup or, if ``backup`` is None, the volume's standby.
+
+    The copy has everything that was written before ``at``. ``node_id`` is the node that holds it, and is empty for
+    a backup in S3.
+    """
 
     at: datetime
     node_id: str
@@ -31,13 +38,16 @@ class RecoveryCopy(NamedTuple):
 
 
 def has_current_standby(volume: Volume) -> bool:
-    """Whether its synchronous standby has every write, as far as the leader has heard."""
+    """Returns whether the volume has a synchronous standby with every write, as far as the leader has heard."""
     state, status = volume.replication.synchronous, volume.replication.sync_status
     has_restarted = status is not None and status.condition is Condition.STANDBY_RESTARTED
     return state is not None and state.is_current and not has_restarted
 
 
 def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
+    """Returns the volume's synchronous standby as a copy to recover from. None if there is no such standby, or if
+    it is not known until when it has all writes.
+    """
     state, status = volume.replication.synchronous, volume.replication.sync_status
     if state is None or not state.roles.standby_id:
         return None
@@ -48,8 +58,11 @@ def _synchronous_copy(volume: Volume) -> RecoveryCopy | None:
 
 
 def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = None) -> list[RecoveryCopy]:
-    """The volume's good copies, newest first, whether or not their nodes are up. A caller that asks about many
-    volumes passes the ``backups`` of each, which saves a search through all."""
+    """Returns the volume's good backups and its standby, newest first, whether or not their nodes are up.
+
+    Copies of data that has since been replaced are left out. A caller that asks about many volumes passes each
+    volume's ``backups``, which saves a search through all backups.
+    """
     found = [
         RecoveryCopy(backup.fresh_at, "" if backup.repository.store else backup.repository.node_id, backup)
         for backup in (view.backups.values() if backups is None else backups)
@@ -66,7 +79,9 @@ def copies_of(view: View, volume: Volume, backups: Iterable[Backup] | None = Non
 
 
 def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy | None:
-    """The newest good copy that can be read now, or could be if the node ``without`` were lost."""
+    """Returns the volume's newest good backup or standby that can be read now, or None. Copies on the node with
+    the id ``without`` are left out, as if that node were lost.
+    """
     return next(
         (
             copy
@@ -78,8 +93,12 @@ def newest_copy(view: View, volume: Volume, without: str = "") -> RecoveryCopy |
 
 
 def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
-    """The paths that a restored swarm has on an earlier host, each with the backup that proves it.
-    A path has no label with its epoch, and its former host does not lose it."""
+    """Returns the records of paths that name the wrong host since the swarm was restored from its own backup.
+
+    These paths moved to another host after the swarm's backup was taken. Each record comes with the path's backup
+    that proves this. Nothing else can show it: a path has no label with its epoch, and its former host keeps the
+    files.
+    """
     restored_at = view.cluster.restored_at if view.cluster is not None else None
     if restored_at is None:
         return []
@@ -95,19 +114,21 @@ def moved_since_restore(view: View) -> list[tuple[Volume, Backup]]:
 
 
 def is_lost(view: View, volume: Volume) -> bool:
-    """Whether the volume cannot be reached: its node is gone, or no longer has it."""
+    """Returns whether the volume cannot be reached, because its node is gone or no longer has the volume."""
     return volume.is_missing or is_gone(view, volume.node_id)
 
 
 def volume_ref(view: View, volume: Volume) -> str:
-    """``HOST/NAME`` for a command line. The node's id stands in for a host name that may mean another node by the
-    time that the command is typed."""
+    """Returns how a suggested command names the volume: ``HOST/NAME``, or ``HOST:/PATH`` for a path.
+
+    The node's id stands in for a host name that may mean another node by the time that the command is typed.
+    """
     host = volume.node_id if is_gone(view, volume.node_id) else view.nodes.ref_of(volume.node_id)
     return on_host(host, volume.spec.name)
 
 
 def recovery_command(view: View, volume: Volume, copy: RecoveryCopy) -> str:
-    """The command that replaces a lost volume by the copy."""
+    """Returns the command line that replaces a lost volume with this backup or standby."""
     if copy.backup is None:
         return command_line("pyswarm volume failover", volume_ref(view, volume))
     if is_gone(view, volume.node_id):
@@ -116,7 +137,9 @@ def recovery_command(view: View, volume: Volume, copy: RecoveryCopy) -> str:
 
 
 def removal_command(view: View, volume: Volume) -> str:
-    """The command that gives up a volume, so that its tasks start with an empty one."""
+    """Returns the ``volume rm`` command line that gives up a volume, so that its tasks start with an empty
+    volume.
+    """
     needs_force = is_gone(view, volume.node_id) or (volume.is_missing and volume.replication.any_standby_id)
     return command_line(
         "pyswarm volume rm --force" if needs_force else "pyswarm volume rm", volume_ref(view, volume)
@@ -124,8 +147,11 @@ def removal_command(view: View, volume: Volume) -> str:
 
 
 def remedies(view: View, volume: Volume) -> str:
-    """What a user can do about a volume that its tasks cannot get to: move it or, if it is lost, continue with the
-    newest copy; or start empty."""
+    """Returns advice, with commands, for a user whose tasks cannot get to the volume.
+
+    The advice is to move the volume or, if it is lost, to continue from a copy. Starting with an empty volume is
+    always offered last.
+    """
     removal = f"start empty with {in_quotes(removal_command(view, volume))}"
     if not is_lost(view, volume):
         return (
@@ -137,10 +163,12 @@ def remedies(view: View, volume: Volume) -> str:
 
 
 def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
-    """How a lost or outdated volume gets its data back, each with its command. What may be newest comes first."""
+    """Returns the ways in which a lost or outdated volume can get its data back, each as a description and a
+    command line. The way that may give the newest data comes first.
+    """
     name = volume.spec.name
     if (newer := view.nodes.get(volume.replication.newer_node_id)) is not None:
-        # Nothing else is accepted until then.
+        # No other recovery is accepted while that newer copy exists.
         what = f"continue from its newer copy on {newer.description.hostname}"
         return [(what, later_epoch_command(view, volume))]
     found = [each for each in volume.found_on if volume.is_missing and not is_gone(view, each)]
@@ -155,7 +183,7 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
     if (copy := newest_copy(view, volume)) is not None:
         what = f"continue from {'its standby' if copy.backup is None else 'its newest backup'}"
         if copy.backup is None and (other := _without_copy(view, volume)) is not None:
-            # The failover is refused until then.
+            # The failover is refused until that other volume is given up.
             removal = removal_command(view, other)
             what = f"give up {other.spec.name}, which has no copy, with {in_quotes(removal)} and then {what}"
         command = node_failover_command(view, volume) or recovery_command(view, volume, copy)
@@ -166,7 +194,12 @@ def recoveries(view: View, volume: Volume) -> list[tuple[str, str]]:
 
 
 def later_epoch_command(view: View, volume: Volume) -> str:
-    """The command that continues with a volume's later epoch. Only the node's failover also restores backups."""
+    """Returns the command line that continues with the newer copy (later epoch) which another node has of the
+    volume.
+
+    That is ``volume failover``. If other volumes of its group have no copy on that node, ``node failover`` is
+    preferred, because only that command also restores backups.
+    """
     states = (each.replication for each in group_of(view, volume).beside_first)
     has_all = all((s.newer_node_id or s.any_standby_id) == volume.replication.newer_node_id for s in states)
     of_node = "" if has_all else node_failover_command(view, volume)
@@ -174,17 +207,24 @@ def later_epoch_command(view: View, volume: Volume) -> str:
 
 
 def _without_copy(view: View, volume: Volume) -> Volume | None:
-    """A volume that is used together with this one, was lost with its node, and has no standby or backup."""
+    """Returns a volume of this volume's group that was lost with the same node and needs a copy, but has no
+    standby or backup. None if there is no such volume, or if the node is not gone.
+    """
     others = group_of(view, volume).beside_first if is_gone(view, volume.node_id) else ()
     return next((each for each in others if _needs_copy(each) and not copies_of(view, each)), None)
 
 
 def _needs_copy(lost: Volume) -> bool:
+    """Returns whether a lost volume needs a backup or standby to fail over. A cache does not, nor does a volume of
+    which another node has a newer copy.
+    """
     return not (lost.replication.newer_node_id or lost.settings.is_cache)
 
 
 def node_failover_command(view: View, volume: Volume) -> str:
-    """What ``status`` suggests for a lost node. Empty if that would leave the volume where it is."""
+    """Returns the ``node failover`` command line for the volume's lost node, which ``status`` also suggests. Empty
+    if the node is not gone, or if that command would not recover this volume.
+    """
     if not is_gone(view, volume.node_id) or is_unsent(volume):
         return ""
     if any(read_by(node.description) < features.OUTDATED_COPIES for node in view.nodes.managers()):
@@ -193,7 +233,7 @@ def node_failover_command(view: View, volume: Volume) -> str:
     copies = [newest_copy(view, v) for v in volumes if is_lost(view, v) and _needs_copy(v)]
     if list(left_behind(view, volume)) or not all(copies):
         return ""
-    # It brings a group together on one node, and moves neither standbys nor volumes that are not lost.
+    # The command brings a group together on one node, and moves neither standbys nor volumes that are not lost.
     in_place = {each.node_id for each in volumes if not is_lost(view, each)}
     if in_place and len(in_place | {copy.node_id for copy in copies if copy and copy.backup is None}) > 1:
         return ""
@@ -201,4 +241,5 @@ def node_failover_command(view: View, volume: Volume) -> str:
 
 
 def _adoption(view: View, volume: Volume) -> str:
+    """Returns the ``volume adopt`` command line for the volume."""
     return command_line("pyswarm volume adopt", volume_ref(view, volume))

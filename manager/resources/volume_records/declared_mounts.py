@@ -17,7 +17,9 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes, volum
 
 
 def record_declared(tx: Transaction, task: Task, declared_paths: Collection[str]) -> None:
-    """Updates the records of a task's volumes. ``declared_paths`` are the ``VOLUME`` lines of its image."""
+    """Notes in the records of a task's volumes which of them the task has mounted writable at a ``VOLUME`` of its
+    image. ``declared_paths`` are the paths of the image's ``VOLUME`` lines.
+    """
     if _has_successor(tx.view, task):
         return
     container = without_volumes(task.spec).container_spec
@@ -43,13 +45,15 @@ def record_declared(tx: Transaction, task: Task, declared_paths: Collection[str]
 
 
 def _has_successor(view: View, task: Task) -> bool:
-    """Whether a later task of the slot has run. In a start-first update, the earlier task reports last."""
+    """Returns whether a later task of the same slot has run. In a start-first update, the earlier task reports
+    last.
+    """
     tasks = view.tasks.by_slot(task.service_id, task.slot_key)
     return any(other.created_at > task.created_at and other.status.running_since for other in tasks)
 
 
 def _volume_name(task: Task, mount: Mount) -> str:
-    """Returns the name of the volume or recorded path that has a mount's data; empty if it has none."""
+    """Returns the name of the volume or recorded path that has a mount's data. Empty if the mount has neither."""
     container = replace(task.spec.container_spec, mounts=(mount,))
     volumes = named_volumes(replace(task, spec=replace(task.spec, container_spec=container)))
     return volumes[0].name if volumes else ""

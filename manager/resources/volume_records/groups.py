@@ -1,8 +1,13 @@
-"""Finds groups: the slots and volumes that have to be on one node. Pure.
+"""Finds groups: the service slots and volumes that have to be on one node. Pure.
 
-A slot is joined to the volumes that its next task would mount, and through them to other slots. It is also
-joined to the same slot of the services that share its network, and to a Traefik in front of it. Groups are not
-stored, so a volume that is no longer mounted has left its group, although the slot's claim on it remains.
+``common/services/colocation.py`` has the rules. This module finds the links between slots in the swarm's state:
+
+- A slot is linked to the volumes that its next task would mount, and through them to other slots.
+- It is linked to the slot with the same number in its service's owner or sidecars.
+- It is linked to all slots of a Traefik in front of its service.
+
+Groups are not stored. So a volume that is no longer mounted has left its group, although the slot's claim on the
+volume remains.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,32 +27,40 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class _Table(Protocol[T_co]):
+    """Read access to the stored objects of one kind, by their id."""
+
     def get(self, object_id: str, /) -> T_co | None: ...
 
     def values(self) -> Iterable[T_co]: ...
 
 
 class GroupView(Protocol):
-    """What is needed of the store's view, which the scheduler's decisions must not import."""
+    """The part of the store's view that is needed to find groups. The scheduler's decisions must not import the
+    view itself.
+    """
 
     @property
     def services(self) -> _Table[Service]:
-        """By id."""
+        """All services, by id."""
 
     @property
     def volumes(self) -> _Table[Volume]:
-        """By id."""
+        """All volume records, by id."""
 
 
 class Slot(NamedTuple):
-    """A slot of a service."""
+    """A numbered replica of a service, which successive tasks fill."""
 
     service_id: str
     number: int
 
 
 class Group(NamedTuple):
-    """``slots`` are sorted, and ``services`` has theirs by id. ``volumes`` are those that exist."""
+    """The slots and volumes that have to be on one node.
+
+    ``slots`` is sorted, and ``services`` has the services of these slots by id. ``volumes`` has only the volumes
+    that exist already.
+    """
 
     slots: tuple[Slot, ...]
     services: dict[str, Service]
@@ -55,17 +68,21 @@ class Group(NamedTuple):
 
     @property
     def beside_first(self) -> list[Volume]:
-        """The first volume, and the others on its node. That is all, unless a new mount has joined two groups."""
+        """The group's volumes that are on the same node as its first volume. These are all its volumes, unless a
+        new mount has joined two groups.
+        """
         return [volume for volume in self.volumes if volume.node_id == self.volumes[0].node_id]
 
 
 def group_of(view: GroupView, volume: Volume) -> Group:
-    """The group of a volume, which is the first of its ``volumes``."""
+    """Returns the slots and volumes that have to be on one node with this volume. The volume is the first of the
+    group's ``volumes``.
+    """
     return Groups(view.services.values(), view.volumes.values()).of_volume(volume)
 
 
 def slot_count(service: Service) -> int:
-    """How many tasks of a service that is not global run at once."""
+    """Returns how many tasks of a replicated service or replicated job run at once."""
     spec = service.spec
     return min(spec.max_concurrent, spec.completions) if spec.mode.is_job else spec.replicas
 
@@ -76,7 +93,9 @@ def _slots_of(service: Service) -> list[Slot]:
 
 
 def next_task(service: Service, slot: int, node_id: str = "") -> Task:
-    """The task that a slot would get now, as far as its placement depends on it."""
+    """Returns a stand-in for the task that the slot would get now, with the fields on which its placement
+    depends.
+    """
     return Task(
         id=f"{service.id}.{slot}",
         service_id=service.id,
@@ -93,7 +112,9 @@ def next_task(service: Service, slot: int, node_id: str = "") -> Task:
 
 
 def why_left_behind(view: GroupView, volume: Volume) -> str:
-    """Names a service that mounts the volume and would not move with it; empty if there is none."""
+    """Returns a message that names a service which mounts the volume and would not move with it. Empty if there is
+    no such service.
+    """
     for service in left_behind(view, volume):
         reason = "has --volume-placement free" if not follows(service.spec.pyswarm) else "is global"
         return f"{service.spec.name} uses volume {volume.spec.name}, and cannot move with it as it {reason}"
@@ -101,7 +122,9 @@ def why_left_behind(view: GroupView, volume: Volume) -> str:
 
 
 def left_behind(view: GroupView, volume: Volume) -> Iterator[Service]:
-    """The services that mount the volume and would not follow it: global ones, and those placed freely."""
+    """Yields the services that mount the volume and would not follow it to another node: global services, and
+    services with ``--volume-placement free``.
+    """
     for claim in volume.claims:
         service = view.services.get(claim.service_id)
         if service is None or (claim.slot and follows(service.spec.pyswarm)):
@@ -111,11 +134,18 @@ def left_behind(view: GroupView, volume: Volume) -> Iterator[Service]:
 
 
 def _names(task: Task, of_images: Iterable[Volume]) -> list[str]:
+    """Returns the names of the volumes and recorded paths in which the task keeps data, including its image's
+    volumes among ``of_images``.
+    """
     return [spec.name for spec in named_volumes(with_image_volumes(of_images, task))]
 
 
 class Groups:
-    """The groups of one state of the swarm. It reads the services and volumes when it is first asked."""
+    """Finds the groups of slots and volumes that have to be on one node, in one state of the swarm.
+
+    It reads the services and volumes when it is first asked, and caches what it has found. So a later state needs
+    a new instance.
+    """
 
     def __init__(self, services: Iterable[Service] = (), volumes: Iterable[Volume] = ()) -> None:
         self._all_services = services
@@ -123,28 +153,32 @@ class Groups:
         self._found: dict[Slot, Group] = {}
 
     def of_volume(self, volume: Volume) -> Group:
-        """As ``group_of``."""
+        """Returns the group of a volume. The volume is the first of the group's ``volumes``."""
         return self._joined(self._users(volume.spec.name, volume), {volume.id: volume})
 
     def of_slot(self, slot: Slot) -> Group:
-        """The group of a slot. It is empty if the service was removed."""
+        """Returns the group of a slot. The group is empty if the slot's service was removed."""
         if slot not in self._found:
             group = self._joined([slot] if slot.service_id in self._services else [], {})
             self._found |= dict.fromkeys((slot, *group.slots), group)
         return self._found[slot]
 
     def shares_network(self, service_id: str) -> bool:
-        """Whether the service is a sidecar or has one."""
+        """Returns whether the service is a sidecar or has a sidecar. Global services do not count."""
         return service_id in self._networks
 
     @cached_property
     def proxied(self) -> dict[str, list[str]]:
-        """The result of ``proxy_links``."""
+        """The ids of the services behind each Traefik and of the Traefiks in front of each service, by service
+        id.
+        """
         return proxy_links(self._services.values())
 
     @cached_property
     def without_proxies(self) -> "Groups":
-        """The smaller groups whose members share data or a network, and not only a proxy."""
+        """A ``Groups`` for the same state that ignores Traefik, so that only shared data or a shared network joins
+        slots.
+        """
         if not self.proxied:
             return self
         groups = Groups(self._services.values(), [volume for named in self._named.values() for volume in named])
@@ -196,6 +230,9 @@ class Groups:
         return users
 
     def _mounted(self, slot: Slot) -> list[str]:
+        """Returns the names of the volumes and recorded paths that the slot's next task would mount. Empty for a
+        removed, global or free service, whose tasks do not follow their data.
+        """
         service = self._services.get(slot.service_id)
         if service is None or not slot.number or not follows(service.spec.pyswarm):
             return []
@@ -205,7 +242,9 @@ class Groups:
         return follows_by_name(self._services[slot.service_id])
 
     def _volume(self, slot: Slot, name: str) -> Volume | None:
-        """The volume that a slot's task gets for a name; None if there is none yet, or a user has to choose."""
+        """Returns the volume of this name that the slot's next task would use. None if no such volume exists yet,
+        or if a user has to choose among several.
+        """
         if (claimed := self._claimed.get((slot, name))) is not None:
             return claimed
         task = next_task(self._services[slot.service_id], slot.number)
@@ -213,7 +252,9 @@ class Groups:
         return found[0] if len(found) == 1 else None
 
     def _users(self, name: str, volume: Volume | None) -> set[Slot]:
-        """The slots that mount a volume or, without one, would share the one that is made."""
+        """Returns the slots that mount the volume. If ``volume`` is None, returns the slots that would share the
+        volume of this name once it is created.
+        """
         users = set()
         if volume is not None:
             for claim in volume.claims:
@@ -234,7 +275,9 @@ class Groups:
 
     @cached_property
     def _networks(self) -> dict[str, list[str]]:
-        """The owner of each sidecar and the sidecars of each owner, by id. Global services have their nodes."""
+        """The ids of the owner of each sidecar and of the sidecars of each owner, by service id. Global services
+        are left out, because their tasks' nodes are fixed.
+        """
         services = [service for service in self._services.values() if not service.spec.mode.is_global]
         named = {service.spec.name: service for service in services}
         found: dict[str, list[str]] = {}
@@ -247,8 +290,9 @@ class Groups:
 
     @cached_property
     def _sharing(self) -> dict[str, list[Slot]]:
-        """The slots that follow volumes by name, by the sources of their mounts. A service without replicas has
-        its first slot, as it is to start on the same node later."""
+        """The slots of the services that follow volumes by name (``follows_by_name``), by the name of what they
+        mount. A service without replicas counts with its first slot, which has to start on the same node later.
+        """
         found: dict[str, list[Slot]] = {}
         for service in filter(follows_by_name, self._services.values()):
             sources = [mount.source for mount in service.spec.task_template.container_spec.mounts]
@@ -263,12 +307,13 @@ class Groups:
 
     @cached_property
     def _claimed(self) -> dict[tuple[Slot, str], Volume]:
+        """The volume that a slot has claimed, by the slot and the volume's name."""
         volumes = ((name, volume) for name, named in self._named.items() for volume in named)
         return {(Slot(c.service_id, c.slot), name): volume for name, volume in volumes for c in volume.claims}
 
     @cached_property
     def _of_images(self) -> dict[str, list[Volume]]:
-        """The volumes that images have declared, by the name of their service."""
+        """The volumes that were made for a ``VOLUME`` of an image, by the name of their service."""
         found: dict[str, list[Volume]] = {}
         for volume in (volume for named in self._named.values() for volume in named):
             if volume.spec.image_mount is not None:
@@ -277,6 +322,7 @@ class Groups:
 
     @cached_property
     def _named(self) -> dict[str, list[Volume]]:
+        """The volume records of all nodes, by name."""
         found: dict[str, list[Volume]] = {}
         for volume in self._all_volumes:
             found.setdefault(volume.spec.name, []).append(volume)

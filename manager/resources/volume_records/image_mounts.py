@@ -1,4 +1,4 @@
-"""Gives a task the mounts of the recorded volumes of its image. Pure."""
+"""Adds to a task the mounts of the volumes that were recorded for the ``VOLUME`` paths of its image. Pure."""
 
 from collections.abc import Iterable
 
@@ -11,7 +11,9 @@ from pyswarm.common.types.backup import BackupSpec
 
 
 def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
-    """The task with the mounts of those ``volumes`` in which its slot keeps data."""
+    """Returns the task with mounts for those of the ``volumes`` that its slot has for ``VOLUME`` paths of its
+    image. A path at which the task mounts something else is left out.
+    """
     container = task.spec.container_spec
     if not keeps_image_volumes(task.service_labels, container) or not (names := recorded_volumes(volumes, task)):
         return task
@@ -20,7 +22,11 @@ def with_image_volumes(volumes: Iterable[Volume], task: Task) -> Task:
 
 
 def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
-    """By path, the names of the slot's volumes. They go by the service's name, so they outlast ``down``."""
+    """Returns the names of the volumes that the task's slot has for ``VOLUME`` paths of its image, by the path in
+    the container.
+
+    They are found by the service's name instead of its id, so they outlast ``compose down``.
+    """
     return {
         mount.target: volume.spec.name
         for volume in volumes
@@ -32,7 +38,11 @@ def recorded_volumes(volumes: Iterable[Volume], task: Task) -> dict[str, str]:
 
 
 def with_shadowing(volume: Volume, removed: Service) -> Volume:
-    """The volume once a service is removed. If it is of that service's image, it notes whether it was in use."""
+    """Returns the volume's record as it is once the service is removed.
+
+    Only a volume that was made for that service's image changes. It gets ``is_shadowed`` if the service no longer
+    used it, because the service had another mount at that path or had marked such volumes as a cache.
+    """
     mount, spec = volume.spec.image_mount, removed.spec
     if mount is None or mount.service_name != spec.name:
         return volume
@@ -42,7 +52,12 @@ def with_shadowing(volume: Volume, removed: Service) -> Volume:
 
 
 def with_former_mount(volumes: Iterable[Volume], spec: VolumeSpec, former: BackupSpec) -> VolumeSpec:
-    """A volume that is restored under its own name is its slot's again, unless the slot has another by now."""
+    """Returns the spec for a restored volume, with the image mount and the labels that it had when it was backed
+    up. So a volume that was made for an image's ``VOLUME`` belongs to its slot again.
+
+    The spec is unchanged if the volume is restored under another name, or if the slot has another volume for that
+    path by now.
+    """
     mount = former.image_mount
     if mount is None or spec.name != former.name:
         return spec

@@ -1,6 +1,8 @@
-"""Records the volumes of images in which a task has written, and gives them to the other tasks of its slot.
+"""Records the volumes that were made for an image's ``VOLUME`` paths once a task has written to them, and gives
+them to the later tasks of its slot.
 
-From then on they are volumes like any other. One that was never written to has no record, and so holds no task.
+From then on they are volumes like any other. A volume that was never written to has no record, and so keeps no
+task on its node.
 """
 
 from collections.abc import Mapping
@@ -22,13 +24,18 @@ from pyswarm.manager.resources.volume_records.claims import volumes_named
 from pyswarm.manager.resources.volume_records.image_mounts import recorded_volumes, with_image_volumes
 from pyswarm.manager.resources.volume_records.mounts import claim_of, named_volumes, volume_id
 
-#: Bound what a node can make the managers store.
+#: The most volumes that are recorded for one slot, and the longest path. They bound what a node can make the
+#: managers store.
 MAX_VOLUMES_OF_SLOT, MAX_PATH_CHARS = 64, 4096
 
 
 def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> list[Task]:
-    """Records the volumes that a task's node reports, by path. Returns the tasks of the slot that have a
-    node already but not its data, and so have to be replaced."""
+    """Records the image volumes to which a task has written. ``written`` is the node's report: volume names by the
+    path in the container.
+
+    Returns the tasks of the slot that have to be replaced, because they are placed already but lack the slot's
+    recorded volumes.
+    """
     view = tx.view
     service = _present_service(view, task)
     labels = service.spec.labels if service is not None else task.service_labels
@@ -40,7 +47,7 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
     is_misplaced = any(path in known and path not in added_volumes(task.spec) for path in new)
     new = dict([item for item in new.items() if item[0] not in known][: MAX_VOLUMES_OF_SLOT - len(known)])
     if not new:
-        # It must not go on writing to a volume that its successor will not get, as after a restore.
+        # The task must not go on writing to a volume that its successor will not get, as happens after a restore.
         wanted = [other for other in view.tasks.by_slot(task.service_id, task.slot_key) if _goes_on(other)]
         return wanted if is_misplaced and task.service_id in view.services and wanted == [task] else []
     task = with_volumes(task, {**added_volumes(task.spec), **new})
@@ -49,7 +56,7 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
         _record(tx, task, service, path, name)
     outdated = []
     for other in list(view.tasks.by_slot(service.id, task.slot_key)) if service is not None else ():
-        # An older one serves until this one runs, and then ends anyway.
+        # An older task serves until the reporting task runs, and then ends anyway.
         if other.id == task.id or other.created_at < task.created_at or not _goes_on(other):
             continue
         changed = with_image_volumes(view.volumes.values(), other)
@@ -63,11 +70,14 @@ def record_written(tx: Transaction, task: Task, written: Mapping[str, str]) -> l
 
 
 def _goes_on(task: Task) -> bool:
+    """Returns whether the task is wanted and has not ended."""
     return task.is_wanted and not task.status.state.ended
 
 
 def _present_service(view: View, task: Task) -> Service | None:
-    """The task's service, or the one that has taken its place since."""
+    """Returns the task's service or, if that was removed, the service of the same name and stack. None if neither
+    exists.
+    """
     stack = task.service_labels.get(STACK_LABEL)
     same = (s for s in view.services.values() if s.spec.name == task.service_name)
     return view.services.get(task.service_id) or next(
@@ -76,12 +86,15 @@ def _present_service(view: View, task: Task) -> Service | None:
 
 
 def _may_record(view: View, task: Task, path: str, name: str) -> bool:
-    """A node must not claim a volume that is something else's."""
+    """Returns whether a volume that the node reports at ``path`` may get a record as an image volume of the task.
+
+    It may not if it has such a record already. A node must also not claim a volume that belongs to something else.
+    """
     here = view.volumes.get(volume_id(task.node_id, name))
     if here is not None and here.spec.image_mount is not None:
         return False
     if added_volumes(task.spec).get(path) == name:
-        # It was removed while the task waited, and has been made again.
+        # The volume was removed while the task waited, and has been made again.
         return here is not None
     if path != clean_path(path) or path == "/" or len(path) > MAX_PATH_CHARS or not is_made_for(task, path, name):
         return False
@@ -89,6 +102,7 @@ def _may_record(view: View, task: Task, path: str, name: str) -> bool:
 
 
 def _record(tx: Transaction, task: Task, service: Service | None, path: str, name: str) -> None:
+    """Stores the record that makes the volume ``name`` the slot's volume for the image's ``path``."""
     spec = next(spec for spec in named_volumes(task) if spec.name == name)
     spec = replace(spec, image_mount=ImageMount(service_name=task.service_name, slot=task.slot, target=path))
     stored = tx.view.volumes.get(volume_id(task.node_id, name))

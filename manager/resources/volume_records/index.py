@@ -1,4 +1,4 @@
-"""Knows where each task's data is, for the scheduler. Kept up to date change by change."""
+"""Tells the scheduler on which node each task's data is. The index is kept up to date change by change."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple, TypeVar
@@ -21,9 +21,11 @@ V = TypeVar("V")
 
 
 class _Summary(NamedTuple):
-    """The volumes of one name, such that a service with many replicas need not search them for each."""
+    """Lookup tables over all volumes of one name, so that a service with many replicas need not search these
+    volumes for each replica.
+    """
 
-    #: By the service's id and the slot.
+    #: The volume that a slot has claimed, by the service's id and the slot.
     claimed: dict[tuple[str, int], Volume]
     restored: list[Volume]
     #: The nodes on which a removed service kept data, by its name and the slot.
@@ -33,8 +35,11 @@ class _Summary(NamedTuple):
 
 
 class VolumeIndex:
-    """Has to observe every change of volumes and services, and every placement that is planned but not stored
-    yet. ``remedies`` says what a user can do about a lost volume."""
+    """The scheduler's index of volume records, which says on which node a task has to run because of its data.
+
+    It must be told of every change of volumes and services, and of every placement that is planned but not stored
+    yet. ``remedies`` returns advice for a user about a volume that tasks cannot get to.
+    """
 
     def __init__(
         self,
@@ -47,16 +52,19 @@ class VolumeIndex:
         self._remedies = remedies
         #: Returns what a suggested command calls the node with an id.
         self._node_ref = node_ref
-        #: By name and node.
+        #: The volume records, by name and node id.
         self._volumes: dict[str, dict[str, Volume]] = {}
-        #: By name and node, the volumes that planned tasks will claim, and whether others have to follow.
+        #: The volumes that planned tasks will claim, by name and node id. The value says whether such a task
+        #: follows its data, so that other tasks which share the volume have to go to that node.
         self._planned: dict[str, dict[str, bool]] = {}
         self._summaries: dict[str, _Summary] = {}
         for volume in volumes:
             self.observe_volume(None, volume)
 
     def observe_volume(self, old: Volume | None, new: Volume | None) -> None:
-        """Takes in that a volume was made, changed or removed."""
+        """Updates the index after a volume record was created (``old`` is None), changed, or deleted (``new`` is
+        None).
+        """
         for volume in filter(None, (old, new)):
             self._summaries.pop(volume.spec.name, None)
             _drop(self._planned, volume.spec.name, volume.node_id)
@@ -65,7 +73,7 @@ class VolumeIndex:
             self._volumes.setdefault(new.spec.name, {})[new.node_id] = new
 
     def observe_service(self, service_id: str, service: Service | None) -> None:
-        """Takes in that a service was made, changed or removed."""
+        """Updates the index after a service was created, changed, or removed (``service`` is None)."""
         if (service is not None) is not (service_id in self._services):
             self._summaries.clear()  # claims count only while their service exists
         if service is None:
@@ -90,35 +98,43 @@ class VolumeIndex:
         return summary
 
     def place(self, task: Task, node_id: str) -> None:
-        """Counts the task's volumes on a node as claimed, because it is about to go there."""
+        """Notes that the task is about to be placed on the node, so that its volumes count as claimed there."""
         for spec in named_volumes(task) if task.service_id else ():
             if (task.service_id, task.slot) not in self._summary(spec.name).claimed:
                 planned = self._planned.setdefault(spec.name, {})
                 planned[node_id] = planned.get(node_id, False) or self._follows(task)
 
     def unplace(self, task: Task, node_id: str) -> None:
-        """Takes back ``place``: the task did not go there after all."""
+        """Undoes ``place`` for a task that was not placed on the node after all."""
         for spec in named_volumes(task):
             _drop(self._planned, spec.name, node_id)
 
     def has_settings(self, task: Task) -> bool:
-        """Whether the task's agent has to know the settings of volumes."""
+        """Returns whether the task mounts a volume with settings that pyswarm acts on, which its agent has to
+        support.
+        """
         return bool(self._managed(task))
 
     def _managed(self, task: Task) -> tuple[VolumeSpec, ...]:
+        """Returns the specs of the task's volumes that have settings which pyswarm acts on."""
         service = self._services.get(task.service_id)
         return managed_volumes(task, service.managed_volumes) if service and service.managed_volumes else ()
 
     def to_create(self, task: Task) -> tuple[TaskVolume, ...]:
-        """The task's volumes with a size that have no node yet."""
+        """Returns the task's volumes that have a size and are on no node yet, so that the task's node has to
+        create them.
+        """
         if not (managed := self._managed(task)):
             return ()
         held = {volume.spec.name for volume in self.volumes_for(task)}
         return tuple(v for v in map(as_requested, managed) if v.size_bytes and v.name not in held)
 
     def nodes_for(self, task: Task) -> frozenset[str] | None:
-        """The node that has the task's data; an empty set if no node has all of it; None if the task may go to any
-        node."""
+        """Returns the nodes on which the task may run because of its data.
+
+        That is a set of one node, or None if the task may go to any node. The set is empty if the data is spread
+        over several nodes, is missing, or is not completely restored.
+        """
         volumes = self.volumes_for(task)
         if not volumes:
             return None
@@ -127,11 +143,13 @@ class VolumeIndex:
         return held if is_usable else frozenset()
 
     def _awaits(self, task: Task, volume: Volume) -> bool:
-        """Whether the volume is missing on its node, and the task may not make a new one."""
+        """Returns whether the task has to wait for the volume, because it is missing on its node and the task may
+        not start with an empty volume.
+        """
         return volume.is_missing and needs_data(task, volume, self._services.get)
 
     def volumes_for(self, task: Task) -> list[Volume]:
-        """The volumes that the task has to use, including those that a planned task is about to make."""
+        """Returns the volumes that the task has to use, including those that a planned task is about to create."""
         if not task.spec.container_spec.mounts or not self._follows(task):
             return []
         return [volume for spec in named_volumes(task) for volume in self._located(task, spec)]
@@ -140,6 +158,9 @@ class VolumeIndex:
         return follows_data(task, self._services.get)
 
     def _located(self, task: Task, spec: VolumeSpec) -> list[Volume]:
+        """Returns the volume of this name that the task has to use, as ``locate`` does, but also considers planned
+        tasks.
+        """
         summary = self._summary(spec.name)
         if (own := summary.claimed.get((task.service_id, task.slot))) is not None:
             return [own]
@@ -152,9 +173,12 @@ class VolumeIndex:
         return [Volume(id=volume_id(node_id, spec.name), spec=spec, node_id=node_id) for node_id in planned][:1]
 
     def preferred(self, task: Task) -> frozenset[str]:
-        """The nodes to prefer for a task that may go anywhere: those on which an earlier service of the same name
-        kept this slot's data, or else those with an unclaimed volume of the right name. None are preferred for a
-        task that does not follow its data."""
+        """Returns the ids of the nodes to prefer for a task that may go to any node.
+
+        These are the nodes on which a removed service of the same name kept this slot's data, or else the nodes
+        with an unclaimed volume of a name that the task mounts. The set is empty for a task that does not follow
+        its data.
+        """
         if not task.spec.container_spec.mounts or not self._follows(task):
             return frozenset()
         summaries = {spec.name: self._summary(spec.name) for spec in named_volumes(task)}
@@ -168,8 +192,9 @@ class VolumeIndex:
         )
 
     def reason(self, task: Task, find: Callable[[str], Node | None]) -> str:
-        """Says where the data is that the task has to follow; empty when it may go to any node. ``find`` returns a
-        node by its id."""
+        """Returns a message that says where the data is that the task has to follow, and what is wrong with that
+        data or its node. Empty if the task may go to any node. ``find`` returns a node by its id.
+        """
         volumes = self.volumes_for(task)
         if not volumes:
             return ""
@@ -194,15 +219,22 @@ class VolumeIndex:
         return text + self._advice(volume) if node is None else text
 
     def advice(self, task: Task, find: Callable[[str], Node | None]) -> str:
-        """What a user can do if the node with the task's data does not take it; empty if ``reason`` says that.
-        For a node that is down, the advice comes from the plan for its loss."""
+        """Returns the end of a message: what a user can do if the node with the task's data does not accept the
+        task.
+
+        Empty if ``reason`` gives the advice already, and for a node that is down, whose advice comes from the plan
+        for its loss.
+        """
         volumes = self.volumes_for(task) if self.nodes_for(task) else []
         node = find(volumes[0].node_id) if volumes and volumes[0].uid else None
         return self._advice(volumes[0]) if node is not None and not node.status.is_away else ""
 
     def remedy(self, volumes: Sequence[Volume], find: Callable[[str], Node | None]) -> str:
-        """Ends a message about volumes that have to be on one node: what to do about one whose node was removed,
-        or else how to bring them together."""
+        """Returns the end of a message about volumes that have to be on one node.
+
+        It says what to do about a volume whose node was removed, or else how to bring the volumes together. Empty
+        if they are on one node already.
+        """
         if (lost := next((volume for volume in volumes if find(volume.node_id) is None), None)) is not None:
             return self._advice(lost)
         target = min(volumes, key=lambda v: (bool(why_closed(find(v.node_id))), bool(self._taken(v, volumes))))
@@ -216,23 +248,30 @@ class VolumeIndex:
         return f": bring them together with {quoted_command('pyswarm volume move', ref, target_ref)}"
 
     def _taken(self, target: Volume, volumes: Sequence[Volume]) -> str:
-        """The name of one of the volumes that cannot move to the target's node, which has another of that name."""
+        """Returns the name of one of the ``volumes`` that cannot move to the node of ``target``, because that node
+        has another volume of this name. Empty if there is no such conflict.
+        """
         names = (volume.spec.name for volume in volumes if volume.node_id != target.node_id)
         return next((name for name in names if target.node_id in self._volumes.get(name, ())), "")
 
     def _advice(self, volume: Volume) -> str:
+        """Returns a colon and the remedies for the volume, to end a message. Empty if the index was given no
+        ``remedies``.
+        """
         return f": {self._remedies(volume)}" if self._remedies is not None else ""
 
 
 def _host(volume: Volume, find: Callable[[str], Node | None]) -> str:
-    """The host name of a volume's node, or else its id."""
+    """Returns the name of a volume's node for messages, also if the node was removed. Falls back to the node's
+    id.
+    """
     if (node := find(volume.node_id)) is not None:
         return node.display_name
     return (volume.removed_node.hostname if volume.removed_node is not None else "") or volume.node_id
 
 
 def restore_problem(volume: Volume, hostname: str) -> str:
-    """Why a volume whose restore is incomplete cannot be used."""
+    """Returns the message for a volume that cannot be used because its restore is still running or has failed."""
     name = volume.spec.name
     if volume.restore is RestoreState.RUNNING:
         return f"volume {name} is being restored"
@@ -250,7 +289,9 @@ def _drop(index: dict[str, dict[str, V]], name: str, node_id: str) -> None:
 
 
 def why_closed(node: Node | None) -> str:
-    """Why the node takes no tasks, to follow "which is"; empty if it does."""
+    """Returns why the node accepts no tasks, as words that follow "which is", such as "drained". Empty if the node
+    accepts tasks.
+    """
     if node is None:
         return "not in the swarm"
     if node.status.state is not NodeState.READY:

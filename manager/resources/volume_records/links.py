@@ -19,7 +19,10 @@ from pyswarm.manager.resources.volume_records.mounts import volume_id
 
 
 def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
-    """Returns the record with the reported target, unless it has one. All managers have to know the field."""
+    """Returns a path's record with ``real_path`` set from its node's report, unless it is set already.
+
+    A target that is not accepted is recorded as the path itself. Call this only once all managers know the field.
+    """
     if record.real_path or not info.real_path or record.restore.is_incomplete:
         return record
     if record.mount_point not in ("", info.mount_point):
@@ -30,10 +33,12 @@ def with_first_target(view: View, record: Volume, info: PathInfo) -> Volume:
 
 
 def is_acceptable(info: PathInfo) -> bool:
-    """Returns whether the target that a node has reported may be recorded."""
+    """Returns whether the target of a path's symbolic links, as a node has reported it, may be recorded."""
     return not info.left_out and len(info.real_path) <= MAX_PATH_BYTES and not why_left_out(info.real_path)
 
 
 def has_changed_link(record: Volume, info: PathInfo) -> bool:
-    """Returns whether a link leads the path elsewhere than was recorded. A link that is gone leads nowhere."""
+    """Returns whether a symbolic link now leads the path to another target than the recorded one. A link that was
+    removed does not count as a change.
+    """
     return bool(record.real_path) and info.real_path not in ("", record.real_path, record.spec.name)

@@ -1,7 +1,9 @@
-"""Decides which of the volumes of a name a task has to use. Pure.
+"""Decides which volume a task has to use when several nodes may have a volume of the name that it mounts. Pure.
 
-In a Compose project a name means one volume in the swarm, whichever service mounts it. Elsewhere it means a volume
-on each node, and a slot keeps the one that it has claimed.
+- A slot keeps the volume that it has claimed.
+- In a Compose project, a name means one volume in the whole swarm, whichever service mounts it.
+- Elsewhere, a name means a separate volume on each node. A slot without a claim has to use only a restored volume.
+- Global services and services with ``--volume-placement free`` do not follow their data.
 """
 
 from collections.abc import Callable, Collection
@@ -17,8 +19,11 @@ FindService = Callable[[str], Service | None]
 
 
 def follows_by_name(service: Service | None) -> bool:
-    """Whether all tasks of the service go to the one volume of a name. A project's service that asks for several
-    hosts has a volume on each."""
+    """Returns whether all tasks of the service go to the swarm's one volume of each name that they mount.
+
+    That holds for the services of Compose projects, unless a service is global, is placed freely, or asks for
+    several hosts. Such a service has a volume on each host.
+    """
     if service is None or PROJECT_LABEL not in service.spec.labels:
         return False
     spec = service.spec
@@ -28,33 +33,43 @@ def follows_by_name(service: Service | None) -> bool:
 
 
 def follows_data(task: Task, find: FindService) -> bool:
-    """Whether the task goes where its data is, unlike those of global and free services."""
+    """Returns whether the task has to run where its data is. The tasks of global services and of services with
+    ``--volume-placement free`` do not.
+    """
     service = find(task.service_id)
     return bool(task.slot) and (service is None or follows(service.spec.pyswarm))
 
 
 def in_project(task: Task, find: FindService) -> bool:
-    """Whether ``compose up`` has made the task's service."""
+    """Returns whether the task's service exists and belongs to a Compose project."""
     service = find(task.service_id)
     return service is not None and PROJECT_LABEL in service.spec.labels
 
 
 def is_binding(claim: VolumeClaim, find: FindService) -> bool:
-    """Whether the claim keeps the tasks of an existing service on its node."""
+    """Returns whether the claim keeps a slot's tasks on the volume's node. The claims of removed, global and free
+    services do not.
+    """
     service = find(claim.service_id)
     return bool(claim.slot) and service is not None and follows(service.spec.pyswarm)
 
 
 def is_per_node(volume: Volume, find: FindService) -> bool:
-    """Whether only services that do not follow their data have used the volume: global and free ones."""
+    """Returns whether the volume has claims, and only from services that do not follow their data: global
+    services, and services with ``--volume-placement free``.
+    """
     return bool(volume.claims) and not any(
         claim.slot and (find(claim.service_id) is None or is_binding(claim, find)) for claim in volume.claims
     )
 
 
 def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
-    """Whether the task must not make the volume again if its node has lost it. A plain volume is made again for a
-    global or free service, and outside projects for a service that is new."""
+    """Returns whether the task must wait, instead of starting with an empty volume, if its node has lost this
+    volume.
+
+    A volume with settings or from a restore is always needed. A plain volume is made again for a global or free
+    service, and outside Compose projects if no existing slot is bound to it.
+    """
     if volume.spec.options.get("device"):
         return False  # the files are not the engine's, and outlast its volume
     if volume.settings != VolumeSettings() or volume.restore is not RestoreState.NONE:
@@ -64,8 +79,11 @@ def needs_data(task: Task, volume: Volume, find: FindService) -> bool:
 
 
 def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[Volume]:
-    """The one among the ``volumes`` of a name that the task has to use. Empty if it may start with any, or with a
-    new one. Several if a user has to choose: release 0.3 could leave a project with more than one."""
+    """Returns, as a list, the volume that the task has to use among ``volumes``, which all have the same name.
+
+    The list is empty if the task may start with any of them, or with a new volume. It has several volumes if a
+    user has to choose: release 0.3 could leave a project with more than one.
+    """
     if not follows_data(task, find):
         return []
     slot = (task.service_id, task.slot)
@@ -90,7 +108,11 @@ def locate(task: Task, volumes: Collection[Volume], find: FindService) -> list[V
 
 
 def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """The same path on another host is other data, so only the task's own project leads it there."""
+    """Returns the records that the task has to use among ``volumes``, which are records of the same host path.
+
+    The same path on another host is other data. So only the claims of the task's own service or project count, or
+    else a restored path that nobody has claimed.
+    """
     project = task.service_labels.get(PROJECT_LABEL, "")
     return (
         _of_slot(task, volumes)
@@ -101,21 +123,26 @@ def _path_for(task: Task, volumes: Collection[Volume]) -> list[Volume]:
 
 
 def is_of_project(volume: Volume, project: str) -> bool:
-    """Whether a service that is named like those of the project has kept data in it."""
+    """Returns whether the volume has a claim of a service whose name begins with ``PROJECT_``."""
     return any(claim.service_name.startswith(f"{project}_") for claim in volume.claims)
 
 
 def _newest(volumes: Collection[Volume]) -> list[Volume]:
+    """Returns a list with only the newest of the volumes, or an empty list."""
     return sorted(volumes, key=lambda volume: (volume.created_at, volume.node_id))[-1:]
 
 
 def _of_slot(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """Those in which an earlier service of the task's name kept this slot's data."""
+    """Returns the volumes that the task's slot number has claimed under the name of the task's service, also in an
+    earlier service of that name.
+    """
     slot = (task.service_name, task.slot)
     return [v for v in volumes if any((c.service_name, c.slot) == slot for c in v.claims)]
 
 
 def _of_service(task: Task, volumes: Collection[Volume]) -> list[Volume]:
-    """That of the lowest slot of a service of the task's name."""
+    """Returns a list with the volume that the lowest slot has claimed under the name of the task's service, or an
+    empty list.
+    """
     slots = {c.slot: v for v in volumes for c in v.claims if c.slot and c.service_name == task.service_name}
     return [slots[min(slots)]] if slots else []

@@ -1,4 +1,6 @@
-"""Says which data and which last copies the removal of a node or a volume affects. Pure."""
+"""Writes the messages that say which data and which last copies the removal of a node or a volume affects.
+Pure.
+"""
 
 from collections.abc import Iterator
 
@@ -16,7 +18,9 @@ MAX_SHOWN = 5
 
 
 def slots_of_node(view: View, node_id: str) -> str:
-    """The slots that would have to wait for the node, each with its volumes; empty if there are none."""
+    """Returns a text that lists the slots whose data is on the node, each with its volumes. Empty if no slot is
+    bound to the node.
+    """
     found: dict[tuple[str, int], list[str]] = {}
     for volume in view.volumes.values():
         for claim in volume.claims if volume.node_id == node_id else ():
@@ -27,7 +31,9 @@ def slots_of_node(view: View, node_id: str) -> str:
 
 
 def remedies_of_node(view: View, node_id: str) -> list[str]:
-    """What a user can do about each volume of a node that was removed."""
+    """Returns lines of advice about the volumes of a node that was removed: one for each of the first volumes, and
+    a command that lists the rest.
+    """
     volumes = sorted((v for v in view.volumes.values() if v.node_id == node_id), key=lambda v: v.spec.name)
     found = [f"volume {volume.spec.name}: {remedies(view, volume)}" for volume in volumes[:MAX_SHOWN]]
     if rest := len(volumes) - len(found):
@@ -37,7 +43,11 @@ def remedies_of_node(view: View, node_id: str) -> list[str]:
 
 
 def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
-    """The volumes of other nodes whose every standby and backup is on this one: the lost ones, or the others."""
+    """Returns a text that lists the volumes of other nodes whose only reachable standby or backups are on this
+    node. Empty if there are none.
+
+    With ``of_lost`` it lists only volumes that are lost, and otherwise only volumes that are not.
+    """
     names = sorted(
         on_host(hostname_of(view, volume), volume.spec.name)
         for volume in view.volumes.values()
@@ -50,7 +60,9 @@ def last_copies_on(view: View, node_id: str, *, of_lost: bool) -> str:
 
 
 def removal_notes(view: View, volume: Volume, *, keeps_standby: bool) -> Iterator[str]:
-    """What the removal of a volume means for its services and its copies."""
+    """Yields a note for the user about the removal of a volume: whose data it had, and what becomes of its standby
+    and its newest backup. Yields nothing for a volume without copies and without a service's data.
+    """
     name, ref = volume.spec.name, on_host(hostname_of(view, volume), volume.spec.name)
     users = sorted({claim.service_name for claim in volume.claims if claim.slot})
     copies = copies_of(view, volume)

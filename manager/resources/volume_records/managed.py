@@ -1,4 +1,5 @@
-"""Decides which mounts have options that pyswarm acts on. Pure.
+"""Decides which mounts are *managed*: which have volume options, such as ``size`` or ``standby``, that pyswarm
+acts on. Pure.
 
 ``size`` is also an option of the engine's own driver, which enforces it on XFS. A mount that a service had before
 all managers were upgraded keeps that meaning, so each service records its managed mounts.
@@ -17,7 +18,11 @@ from pyswarm.manager.resources.volume_records.mounts import holds_data, named_vo
 
 
 def with_managed_mounts(service: Service, present: Service | None, *, is_upgraded: bool) -> Service:
-    """``service`` with its ``managed_volumes``. Unless the swarm ``is_upgraded``, a new size is for the engine."""
+    """Returns the service with ``managed_volumes`` set to the sources of the mounts whose options pyswarm acts on.
+
+    ``present`` is the stored service, or None for a new service. A mount whose only option is ``size`` is left to
+    the engine unless all managers are upgraded (``is_upgraded``), and stays with the engine afterwards.
+    """
     known = present.managed_volumes if present is not None else ()
     for_engine = {mount.source for mount in _with_settings(present)} if present is not None else set()
     new = (
@@ -30,20 +35,26 @@ def with_managed_mounts(service: Service, present: Service | None, *, is_upgrade
 
 
 def _with_settings(service: Service, *, previous: bool = True) -> Iterator[Mount]:
-    """The mounts that could be managed; also those that a rollback would bring back."""
+    """Yields the service's mounts that could be managed. With ``previous``, it also yields those of the spec that
+    a rollback would bring back.
+    """
     for spec in (service.spec, service.previous_spec if previous else None):
         mounts = spec.task_template.container_spec.mounts if spec is not None else ()
         yield from filter(can_be_managed, mounts)
 
 
 def can_be_managed(mount: Mount) -> bool:
-    """Whether the mount has settings, for a volume whose files the host keeps."""
+    """Returns whether the mount is a named volume on the host's disk that has options, all of which are settings
+    of pyswarm.
+    """
     options = local_options(mount)
     return bool(options) and not engine_options(options) and holds_data(mount)
 
 
 def managed_volumes(task: Task, sources: Collection[str]) -> tuple[VolumeSpec, ...]:
-    """The task's volumes that have settings; ``sources`` are the ``managed_volumes`` of its service."""
+    """Returns the specs of the task's volumes whose options pyswarm acts on. ``sources`` is the field
+    ``managed_volumes`` of the task's service.
+    """
     container = task.spec.container_spec
     mounts = tuple(mount for mount in container.mounts if mount.source in sources and can_be_managed(mount))
     spec = replace(task.spec, container_spec=replace(container, mounts=mounts))
@@ -51,7 +62,9 @@ def managed_volumes(task: Task, sources: Collection[str]) -> tuple[VolumeSpec, .
 
 
 def volumes_of_slot(service: Service, spec: ServiceSpec, slot: int) -> tuple[VolumeSpec, ...]:
-    """As ``managed_volumes``, for a task that the service would have with ``spec``."""
+    """Returns the specs of the managed volumes that a task in this slot would mount if the service had
+    ``spec``.
+    """
     task = Task(
         id="",
         service_id=service.id,
@@ -64,12 +77,14 @@ def volumes_of_slot(service: Service, spec: ServiceSpec, slot: int) -> tuple[Vol
 
 
 def as_requested(spec: VolumeSpec) -> TaskVolume:
-    """A new volume with the settings in its options."""
+    """Returns what an agent is told about a volume that does not exist yet, with the settings in the spec's
+    options.
+    """
     return for_task(spec.name, with_options(VolumeSettings(), own_options(spec.options)), has_data=False)
 
 
 def for_task(name: str, settings: VolumeSettings, *, has_data: bool) -> TaskVolume:
-    """What a task's agent is told of a volume."""
+    """Returns what a task's agent is told about a volume with these settings."""
     return TaskVolume(
         name=name,
         size_bytes=settings.size_bytes,
@@ -80,7 +95,9 @@ def for_task(name: str, settings: VolumeSettings, *, has_data: bool) -> TaskVolu
 
 
 def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
-    """The volume with the settings of a mount. It does not shrink, and keeps the file system that it has."""
+    """Returns the volume's record with the settings in a mount's options applied. A volume that exists with a size
+    does not shrink, and keeps its file system.
+    """
     present = volume.settings
     settings = with_options(present, changed_options(spec, volume))
     if volume.has_data and present.size_bytes:
@@ -91,7 +108,11 @@ def with_mount_settings(volume: Volume, spec: VolumeSpec) -> Volume:
 
 
 def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
-    """Other settings outlast the mount option that made them, but this one would let a failover discard data."""
+    """Returns the volume's record without the setting ``cache`` if a mount option had set it, and ``spec`` no
+    longer has that option.
+
+    Other settings outlast the mount option that made them, but this setting would let a failover discard data.
+    """
     if "cache" in spec.options or "cache" not in volume.spec.options:
         return volume
     options = {name: text for name, text in volume.spec.options.items() if name != "cache"}
@@ -100,8 +121,12 @@ def without_former_cache(volume: Volume, spec: VolumeSpec) -> Volume:
 
 
 def changed_options(spec: VolumeSpec, volume: Volume) -> dict[str, str]:
-    """The settings that a mount changes. Those that it had before do not undo a ``volume update``. None ends a
-    synchronous standby, as a rollback or another service's mount would do that unnoticed."""
+    """Returns the options of a mount that are to change the volume's settings.
+
+    Options that the record has seen before are left out, so that they do not undo a ``volume update``. So is
+    ``standby`` for a volume with a synchronous standby, which a rollback or another service's mount would
+    otherwise end unnoticed.
+    """
     known = volume.spec.options if volume.uid else {}
     changed = {name: text for name, text in own_options(spec.options).items() if known.get(name) != text}
     if volume.has_data and volume.settings.is_synchronous:

@@ -1,7 +1,10 @@
 """Decides which of a task's volumes keep data on its host. Pure.
 
-A named volume of the driver ``local`` is a directory of one host. Data on a file server is reached from every
-host, and data in memory is gone with the container, so tasks follow neither.
+- A named volume of the driver ``local`` is a directory of one host, so tasks follow it.
+- Tasks do not follow data on a file server, which every host reaches, or data in memory, which is gone with the
+  container.
+- Tasks do not follow a volume whose name is a template that differs by node or by task.
+
 ``paths.py`` decides about bind mounts.
 """
 
@@ -23,7 +26,7 @@ from pyswarm.common.ids import ID_LENGTH, base36
 from pyswarm.common.types import Service, ServiceExtras, ServiceSpec, Task, VolumeClaim, VolumeSpec
 from pyswarm.common.types.container import Mount
 
-#: A made-up slot, with which a volume's name is filled in to see which fields it uses.
+#: Made-up values with which the template in a volume's name is filled in, to see which fields it reads.
 _SOMEWHERE = TemplateValues(service_id="s", service_name="s", task_slot="1")
 #: The fields of templates that differ from one task of a slot to the next.
 _OF_ONE_TASK = frozenset({".Task.ID", ".Task.Name"})
@@ -32,12 +35,16 @@ FREE = "free"
 
 
 def follows(extras: ServiceExtras) -> bool:
-    """Whether the service's tasks stay where their data is."""
+    """Returns whether the service's tasks stay on the node with their data, as they do without
+    ``--volume-placement free``.
+    """
     return extras.volume_placement != FREE
 
 
 def keeps_data(service: Service) -> bool:
-    """Whether a slot's next task would find the data of its present one. The two must not run at the same time."""
+    """Returns whether the service's tasks follow data in a named volume or a recorded path. A slot's next task
+    then finds the data of its present task, so the two must not run at the same time.
+    """
     mounts = service.spec.task_template.container_spec.mounts
     return follows(service.spec.pyswarm) and any(
         holds_data(m) or innermost(service.paths, source_of(m)) for m in mounts
@@ -45,8 +52,9 @@ def keeps_data(service: Service) -> bool:
 
 
 def finds_data(service: ServiceSpec, former: Task) -> bool:
-    """Whether the slot's next task, made from ``service``, would find the data of the ``former`` one. The two
-    must not run at the same time."""
+    """Returns whether a slot's next task, made from the spec ``service``, would use data of the ``former`` task.
+    The two tasks must then not run at the same time.
+    """
     spec = service.task_template
     names = {volume.name for volume in named_volumes(former)} if follows(service.pyswarm) else set()
     if names and added_volumes(former.spec) and keeps_image_volumes(service.labels, spec.container_spec):
@@ -55,20 +63,24 @@ def finds_data(service: ServiceSpec, former: Task) -> bool:
 
 
 def volume_id(node_id: str, name: str) -> str:
-    """The id of a node's volume. It follows from the two names, so that a node cannot have two volumes of one
-    name."""
+    """Returns the id of the record for the volume ``name`` on a node. The id is derived from both, so that a node
+    cannot have two records of one name.
+    """
     digest = hashlib.sha256(f"{node_id}/{name}".encode()).digest()
     return base36(int.from_bytes(digest[:16]), ID_LENGTH)
 
 
 def claim_of(task: Task) -> VolumeClaim:
-    """The claim of a task's slot on a volume in which it keeps data."""
+    """Returns the claim that stands for the task's slot in a volume's record."""
     return VolumeClaim(service_id=task.service_id, service_name=task.service_name, slot=task.slot)
 
 
 def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
-    """The named volumes of its host that a task mounts, each once, in the order of its mounts. Then its recorded
-    paths, which stand for the volumes that are bound to them."""
+    """Returns the specs of the volumes and recorded paths in which the task keeps data on its host, each once.
+
+    The named volumes come first, in the order of the mounts. A volume that is bound to a recorded path (``o:
+    bind``) is represented by that path.
+    """
     mounts = task.spec.container_spec.mounts
     if not mounts:
         return ()
@@ -82,28 +94,36 @@ def named_volumes(task: Task) -> tuple[VolumeSpec, ...]:
 
 
 def unrecorded_binds(service: Service) -> list[Mount]:
-    """The bind mounts that show whatever the task's host has: neither a recorded path nor a known share."""
+    """Returns the service's bind mounts that show whatever the task's host happens to have, because they are
+    neither in a recorded path nor on a known network file system.
+    """
     label = service.spec.labels.get(PATHS_LABEL, "")
     known = (*service.paths, *(path for path, _ in shares_in(label)))
     binds = (mount for mount in service.spec.task_template.container_spec.mounts if mount.type == "bind")
-    # The label lacks a link that leads out of a recorded path.
+    # The label does not list a mount whose symbolic link leads out of a recorded path.
     named = decode_paths(label)
     return [m for m in binds if not innermost(known, source_of(m)) or (named and source_of(m) not in named)]
 
 
 @lru_cache(maxsize=1024)
 def shares_in(label: str) -> tuple[tuple[str, str], ...]:
-    """The paths in a service's label that are on a network file system, each with its source."""
+    """Returns the paths in a service's ``PATHS_LABEL`` that are on a network file system, each with the source of
+    that file system.
+    """
     return tuple((path, use.share) for path, use in sorted(decode_paths(label).items()) if use.share)
 
 
 def innermost(records: Iterable[str], path: str) -> str:
-    """The one of the recorded paths that is ``path`` or the closest above it; empty if there is none."""
+    """Returns the path among ``records`` that is ``path`` itself or the closest directory above it. Empty if no
+    record contains ``path``.
+    """
     return max((record for record in records if path and is_within(path, record)), key=len, default="")
 
 
 def holds_data(mount: Mount) -> bool:
-    """Whether a mount is a named volume in which a slot's data stays on its host from one task to the next."""
+    """Returns whether the mount is a named volume in which a slot's data stays on its host from one task to the
+    next.
+    """
     if mount.type != "volume" or not mount.source:
         return False
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
@@ -113,7 +133,9 @@ def holds_data(mount: Mount) -> bool:
 
 
 def outlives_task(mount: Mount) -> bool:
-    """Whether the slot's next task on the same node finds the files of this volume, wherever they are stored."""
+    """Returns whether the slot's next task on the same node would find the files of this mount, wherever they are
+    stored.
+    """
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if not mount.source or (driver is not None and driver.options.get("type") == "tmpfs"):
         return False
@@ -122,19 +144,22 @@ def outlives_task(mount: Mount) -> bool:
 
 @lru_cache(maxsize=1024)
 def _fields_in(source: str) -> frozenset[str]:
-    """The fields that the template in a volume's name reads."""
+    """Returns the fields that the template in a volume's name reads, such as ``.Task.Slot``."""
     (name,) = expand_names((source,), _SOMEWHERE)
     return name.read if name is not None else frozenset()
 
 
 def _is_fleeting(fields: Iterable[str]) -> bool:
-    """Whether a name with these fields differs from node to node, or from one task of a slot to the next, and so
-    never leads to earlier data."""
+    """Returns whether a volume name that is built from these template fields differs from node to node, or from
+    one task of a slot to the next. Such a name never leads to earlier data.
+    """
     return any(field.startswith(".Node.") or field in _OF_ONE_TASK for field in fields)
 
 
 def _names(mounts: tuple[Mount, ...], task: Task) -> Iterable[str | None]:
-    """The name of each mount's volume. None if it never leads to earlier data, or cannot be expanded."""
+    """Returns the volume name of each mount, with templates filled in for the task. A name is None if it differs
+    by node or by task, or if its template is invalid.
+    """
     sources = tuple(mount.source for mount in mounts)
     if not any(map(has_template, sources)):
         return sources
@@ -143,6 +168,9 @@ def _names(mounts: tuple[Mount, ...], task: Task) -> Iterable[str | None]:
 
 
 def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
+    """Returns the spec of the volume that the mount creates, with a label for the task's stack if the volume is
+    named after that stack.
+    """
     options = mount.volume_options
     driver = options.driver_config if options is not None else None
     # Moves and restores give these labels to the volume as they are.
@@ -151,7 +179,7 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
     if stack and name.startswith(f"{stack}_"):
         if STACK_LABEL not in labels and PROJECT_LABEL in task.service_labels:
             labels[EXTERNAL_VOLUME_LABEL] = "true"
-        # The data stays that stack's when the service is gone.
+        # With this label, the data still belongs to the stack when the service is gone.
         labels = {**labels, STACK_LABEL: labels.get(STACK_LABEL) or stack}
     return VolumeSpec(
         name=name,
@@ -161,6 +189,7 @@ def _volume_of(mount: Mount, name: str, task: Task) -> VolumeSpec:
 
 
 def _surroundings(task: Task) -> TemplateValues:
+    """Returns the template values that are the same for all tasks of the task's slot."""
     return TemplateValues(
         service_id=task.service_id,
         service_name=task.service_name,

@@ -1,4 +1,4 @@
-"""Decides which volumes and paths have moved out to Docker Compose, and lets go of them. Pure.
+"""Decides which volumes and paths have moved out of the swarm to Docker Compose, and deletes their records. Pure.
 
 1. A node's data has moved out once a container of Docker Compose's project has mounted it, and no service mounts
    the volume. ``compose down`` alone changes nothing, as the project may come up again.
@@ -6,8 +6,8 @@
    drain touches it, and a later ``compose up`` finds it like any data that was there before the swarm.
 3. The data that has moved out may be an outdated copy, as its host may have failed over before the leader heard of
    Docker Compose. The swarm forgets that copy, and so never renames it. If no task has used the volume since the
-   failover, the record is deleted too, and what the failover has restored becomes the outdated copy. Otherwise
-   the swarm keeps its volume, which has writes of its own.
+   failover, the record is deleted too, and what the failover has restored becomes the outdated copy. Otherwise the
+   swarm keeps its volume, which has writes of its own.
 4. A volume with a synchronous standby keeps its record, as only the swarm can mount it.
 5. The volume of an image's ``VOLUME`` moves out only while a container still mounts it. Without its record, no
    task would find it again, such as the first task of a profile that was not active when the project moved in.
@@ -42,19 +42,22 @@ from pyswarm.manager.resources.volume_records.outdated import (
 )
 from pyswarm.manager.resources.volume_records.stopped import tasks_using
 
-#: ``compose up`` records data before it creates the services. It stores its lock within this time.
+#: For how long a new record is not released. ``compose up`` records data before it creates the services, and
+#: stores its lock on the project within this time.
 NEW_RECORD_TIME = timedelta(seconds=10)
 
 
 class NodeData(NamedTuple):
-    """What a node has under a volume's name: the volume itself, or a copy that is outdated or was given up."""
+    """The data that a node has under a volume's name: the volume itself, or a copy that is outdated or was given
+    up.
+    """
 
     node_id: str
     volume: Volume
 
 
 def reports_foreign_use(node: Node) -> bool:
-    """Whether the node's release can say who else uses its volumes."""
+    """Returns whether the node's release can report which containers outside the swarm use its volumes."""
     return read_by(node.description) >= features.MOVED_OUT_VOLUMES
 
 
@@ -69,7 +72,9 @@ def unmounted_data(view: View) -> list[NodeData]:
 
 
 def can_move_out(view: View, volume: Volume) -> bool:
-    """Whether services have kept data in the volume, and no service mounts it now, not even a stopped one."""
+    """Returns whether services have kept data in the volume, and no service mounts it now, not even a stopped
+    service.
+    """
     if not volume.claims:
         return False
     slots = {1, *(claim.slot for claim in volume.claims)}
@@ -94,7 +99,9 @@ def _possible_users(view: View, volume: Volume) -> Iterator[Service]:
 
 
 def is_used_by_compose(volume: Volume, uses: Mapping[str, ForeignUse]) -> bool:
-    """Whether a node reports that the volume's own project has mounted the volume with Docker Compose."""
+    """Returns whether Docker Compose has mounted the volume for the volume's own project. ``uses`` is a node's
+    report, by volume name.
+    """
     projects = compose_projects_of(volume, uses.get(volume.spec.name, ForeignUse()))
     return any(is_of_project(volume, project) for project in projects)
 
@@ -107,7 +114,9 @@ def compose_projects_of(record: Volume | None, use: ForeignUse) -> tuple[str, ..
 
 
 def record_to_release(view: View, data: NodeData) -> Volume | None:
-    """Returns the record that is deleted when this data has moved out, if any is."""
+    """Returns the volume record that has to be deleted when this data has moved out. None if no record is
+    deleted.
+    """
     record = view.volumes.get(data.volume.id)
     if record is None or record.is_on_drbd or data.node_id not in (record.node_id, record.last_used_on):
         return None
@@ -115,15 +124,20 @@ def record_to_release(view: View, data: NodeData) -> Volume | None:
 
 
 def must_wait(view: View, record: Volume, now: datetime) -> bool:
-    """Whether the record has to stay for now: a task still stops, or a command may be about to deploy the project,
-    as ``compose up --move-in`` does while Docker Compose's containers run."""
+    """Returns whether the record of data that has moved out has to stay for now.
+
+    It stays while a task still mounts the volume, or while a command may be about to deploy the project, as
+    ``compose up --move-in`` does while Docker Compose's containers run.
+    """
     if tasks_using(view, record) or abs(now - record.created_at) < NEW_RECORD_TIME:
         return True
     return any(lock.expires_at > now and is_of_project(record, lock.id) for lock in view.project_locks.values())
 
 
 def forget_copies(tx: Transaction, data: NodeData) -> None:
-    """Forgets that the node's data is outdated, or was given up."""
+    """Deletes the swarm's notes that the node's data is an outdated copy or was given up. The data itself
+    stays.
+    """
     name = data.volume.spec.name
     for volume, copy in outdated_on(tx.view, data.node_id, name):
         forget_copy(tx, volume.uid, copy)
@@ -132,7 +146,9 @@ def forget_copies(tx: Transaction, data: NodeData) -> None:
 
 
 def release(tx: Transaction, record_id: str, data: NodeData) -> None:
-    """Deletes the record that ``record_to_release`` has returned for this data."""
+    """Deletes the record that ``record_to_release`` has returned for data that has moved out. If the record is of
+    another node than ``data``, that node's volume is remembered as an outdated copy.
+    """
     record = tx.view.volumes.find(record_id)
     if record.node_id != data.node_id:
         tx.update(replace(record, outdated=with_own_copy(tx, record)))

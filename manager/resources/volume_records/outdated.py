@@ -1,4 +1,8 @@
-"""Keeps track of the data that lost nodes have under the name of a volume that was restored elsewhere. Pure."""
+"""Keeps track of outdated copies and of removed volumes. Pure.
+
+An *outdated copy* is the data that a node still has under a volume's name after the volume has continued on
+another node, as in a failover.
+"""
 
 import posixpath
 import re
@@ -18,7 +22,8 @@ from pyswarm.manager.resources.volume_records.locations import is_per_node
 from pyswarm.manager.resources.volume_records.mounts import volume_id
 from pyswarm.manager.resources.volume_records.stranded import is_gone, last_seen_at
 
-#: For each volume. Most of these hosts never return.
+#: How many outdated copies are remembered for each volume, and how many claims for a removed volume. Most lost
+#: hosts never return.
 MAX_REMEMBERED = 8
 #: The number of removed volumes that are remembered. Those with outdated copies are forgotten last.
 MAX_REMOVED = 200
@@ -41,8 +46,11 @@ def is_unsent(volume: Volume) -> bool:
 
 
 def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) -> tuple[OutdatedCopy, ...]:
-    """Returns the outdated copies of a volume once it is replaced, with the one on its present node.
-    ``loses_writes`` says that the volume continues from an older copy."""
+    """Returns the outdated copies that a volume has once it is replaced: its earlier copies, and the data on its
+    present node.
+
+    ``loses_writes`` says that the volume continues from an older copy.
+    """
     if not tx.can_store(features.OUTDATED_COPIES):
         return lost.outdated
     seen_at = last_seen_at(tx.view, lost) if is_gone(tx.view, lost.node_id) else tx.now
@@ -53,7 +61,9 @@ def with_own_copy(tx: Transaction, lost: Volume, *, loses_writes: bool = False) 
 
 
 def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy, ...]:
-    """The outdated copies of a volume once a backup replaces it, also a later epoch that could not be reached."""
+    """Returns the outdated copies that a volume has once a backup replaces it. These include the data on its
+    present node, and a newer copy on another node that could not be reached.
+    """
     copies = with_own_copy(tx, lost, loses_writes=True)
     newer = tx.view.nodes.get(lost.replication.newer_node_id)
     if newer is None or not tx.can_store(features.OUTDATED_COPIES):
@@ -63,7 +73,7 @@ def with_passed_over_copies(tx: Transaction, lost: Volume) -> tuple[OutdatedCopy
 
 
 def outdated_copies(view: View) -> Iterator[tuple[Volume, OutdatedCopy]]:
-    """All of them, each with its volume, which may have been removed."""
+    """Yields all outdated copies in the swarm, each with its volume, which may have been removed."""
     removed = [as_volume(volume) for volume in removed_volumes(view) if volume.outdated]
     return ((volume, copy) for volume in (*view.volumes.values(), *removed) for copy in volume.outdated)
 
@@ -74,32 +84,39 @@ def removed_volumes(view: View) -> tuple[RemovedVolume, ...]:
 
 
 def as_volume(removed: RemovedVolume) -> Volume:
-    """Returns a record of a removed volume, which has neither an ID nor a node."""
+    """Returns a removed volume in the form of a ``Volume``, which has neither an ID nor a node."""
     spec = VolumeSpec(name=removed.name)
     return Volume(id="", uid=removed.uid, spec=spec, claims=removed.claims, outdated=removed.outdated)
 
 
 def note_copy(tx: Transaction, object_id: str, copy: OutdatedCopy) -> None:
-    """Remembers an outdated copy that a node has reported itself, unless the swarm knows of it already."""
+    """Adds an outdated copy that a node has reported to the volume's record, unless the record has a copy on that
+    node already.
+    """
     volume = tx.view.volumes.get(object_id)
     if volume is not None and all(known.node_id != copy.node_id for known in volume.outdated):
         tx.update(replace(volume, outdated=(*volume.outdated, copy)[-MAX_REMEMBERED:]))
 
 
 def outdated_on(view: View, node_id: str, name: str) -> list[tuple[Volume, OutdatedCopy]]:
-    """Those that a node has under a name."""
+    """Returns the outdated copies that a node has under this name, each with its volume."""
     return [(v, copy) for v, copy in outdated_copies(view) if (copy.node_id, v.spec.name) == (node_id, name)]
 
 
 def outdated_paths(view: View) -> set[tuple[str, str]]:
-    """The paths on which no task may start, each with its node."""
+    """Returns the host paths that hold an outdated copy and have no record on that node, as pairs of path and node
+    id. No task may start on them.
+    """
     found = ((v.spec.name, copy.node_id) for v, copy in outdated_copies(view) if is_path(v.spec.name))
     return {(path, node_id) for path, node_id in found if volume_id(node_id, path) not in view.volumes}
 
 
 def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
-    """Whether the node is up and knows the job, and the swarm has no other use for that name there. A path stays
-    as it is until its place is needed."""
+    """Returns whether an outdated copy can be renamed on its node now, which frees the volume's name there.
+
+    The node must be up and support this, and the swarm must have no other use for that name there. For a path the
+    answer is False, because a path stays as it is until its place is needed.
+    """
     node = None if is_path(volume.spec.name) else view.nodes.get(copy.node_id)
     if node is None or node.status.is_away or read_by(node.description) < features.OUTDATED_COPIES:
         return False
@@ -107,8 +124,9 @@ def can_set_aside(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
 
 
 def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
-    """Whether the name stands for a volume of the swarm on that node again, as after ``volume adopt``, or for a
-    later epoch."""
+    """Returns whether the entry for an outdated copy is obsolete, because the name on that node now stands for
+    current data: a volume of the swarm, as after ``volume adopt``, or a newer copy (later epoch).
+    """
     if volume.replication.newer_node_id == copy.node_id:
         return True
     present = view.volumes.get(volume_id(copy.node_id, volume.spec.name))
@@ -116,8 +134,11 @@ def is_overwritten(view: View, volume: Volume, copy: OutdatedCopy) -> bool:
 
 
 def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> None:
-    """Remembers a volume whose record is deleted. The next volume of its name becomes its successor, and must not
-    start with one of its outdated copies."""
+    """Adds a volume whose record is deleted to the swarm's list of removed volumes, if it has outdated copies or
+    may get a successor.
+
+    The next volume of its name becomes its successor, and must not start with one of its outdated copies.
+    """
     cluster = tx.view.cluster
     if is_given_up and is_path(removed.spec.name):
         removed, is_given_up = replace(removed, outdated=with_own_copy(tx, removed)), False
@@ -140,15 +161,20 @@ def remember_removed(tx: Transaction, removed: Volume, *, is_given_up: bool) -> 
 
 
 def may_have_successor(tx: Transaction, removed: Volume) -> bool:
-    """Whether the slots that have used a volume will get another one of its name in its place."""
+    """Returns whether the slots that have used a removed volume would get a new volume of the same name in its
+    place.
+    """
     is_followed = bool(removed.claims) and not is_per_node(removed, tx.view.services.get)
     is_named = bool(removed.uid) and removed.spec.image_mount is None
     return is_followed and is_named and tx.can_store(features.OUTDATED_COPIES)
 
 
 def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
-    """The volume of that name that the node may still have. It stays as it is until a recovery needs its name, as
-    a user may want to adopt it."""
+    """Returns the removed volume of this name that was given up while the node did not answer, and that the node
+    may still have. None if there is none.
+
+    Its data stays as it is until a recovery needs its name, because a user may want to adopt it.
+    """
     for removed in reversed(removed_volumes(view)):
         if (removed.given_up_on, removed.name) == (node_id, name):
             return removed
@@ -156,11 +182,12 @@ def given_up_on(view: View, node_id: str, name: str) -> RemovedVolume | None:
 
 
 def forget_given_up(tx: Transaction, removed: RemovedVolume) -> None:
-    """Notes that its node no longer has it under its name."""
+    """Records that the node on which a removed volume was given up no longer has data under the volume's name."""
     _change_given_up(tx, lambda each: "" if each == removed else each.given_up_on)
 
 
 def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -> None:
+    """Sets ``given_up_on`` of each removed volume to the node id that ``node_of`` returns for it."""
     if (cluster := tx.view.cluster) is not None:
         removed = tuple(replace(each, given_up_on=node_of(each)) for each in cluster.removed_volumes)
         if removed != cluster.removed_volumes:
@@ -168,12 +195,16 @@ def _change_given_up(tx: Transaction, node_of: Callable[[RemovedVolume], str]) -
 
 
 def forget_copy(tx: Transaction, uid: str, copy: OutdatedCopy) -> None:
-    """Notes that the node no longer has it under the volume's name."""
+    """Removes an outdated copy from the record of the volume with this ``uid``. Call it once the node no longer
+    has the copy under the volume's name.
+    """
     _change_copies(tx, lambda volume: (each for each in volume.outdated if (volume.uid, each) != (uid, copy)))
 
 
 def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
-    """Notes that the copies of a former node are on the node as which its host has joined again."""
+    """Reassigns the outdated copies and given-up volumes of the node ``former_id`` to ``node_id``, as which its
+    host has joined again.
+    """
     _change_copies(
         tx, lambda v: (replace(c, node_id=node_id) if c.node_id == former_id else c for c in v.outdated)
     )
@@ -181,6 +212,7 @@ def move_copies(tx: Transaction, former_id: str, node_id: str) -> None:
 
 
 def _change_copies(tx: Transaction, copies: Callable[[Volume | RemovedVolume], Iterable[OutdatedCopy]]) -> None:
+    """Sets the outdated copies of each volume, and of each removed volume, to what ``copies`` returns for it."""
     for volume in list(tx.view.volumes.values()):
         if (new := tuple(copies(volume))) != volume.outdated:
             tx.update(replace(volume, outdated=new))

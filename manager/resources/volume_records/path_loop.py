@@ -1,4 +1,6 @@
-"""Has the records of paths follow their services, and what the default schedule finds out about them."""
+"""Runs the leader's loop that keeps the records of host paths up to date with their services' labels, and with
+what the default backup schedule finds out about their size.
+"""
 
 from functools import partial
 
@@ -11,7 +13,9 @@ from pyswarm.manager.resources.volume_records.paths import regroup
 
 
 class PathKeeper(StoreLoop):
-    """Regroups the paths of each node."""
+    """The leader's loop that updates the records of host paths (``regroup``) on each node that has any. It runs
+    when such a record or a service with paths changes, and when an operation ends.
+    """
 
     name = "paths"
     _is_due = False

@@ -1,4 +1,4 @@
-"""Which stacks have data in a host's path. Pure.
+"""Decides which stacks have data in a host's path. Pure.
 
 - A named volume has the label of one stack. Several stacks may write to a path, so its record lists them in
   ``STACKS_LABEL``. Its backups, its operations and its replaced data copy that label.
@@ -19,9 +19,10 @@ from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.types import Volume
 from pyswarm.manager.consensus.state import View
 
-#: A JSON list. Paths do not get ``STACK_LABEL``, by which clients find the volumes that ``down -v`` removes.
+#: The label with a path's stacks, as a JSON list. Paths do not get ``STACK_LABEL``, by which clients find the
+#: volumes that ``down -v`` removes.
 STACKS_LABEL = "com.pyswarm.stacks"
-#: Stands for a service outside any stack, or of an unknown one.
+#: The stack name for a service that is in no stack, or whose stack is unknown.
 NO_STACK = ""
 
 

@@ -1,7 +1,8 @@
-"""Keeps the records of the paths that Compose projects write to. Pure.
+"""Maintains the records of the host paths that Compose projects write to. Pure.
 
-A service's label names its paths, and its claims say on which host they are. Nested paths share the record of the
-outermost written one, unless that gets no backups: the written paths inside it then have their own.
+- A service's ``PATHS_LABEL`` names its paths, and its claims say on which host they are.
+- Nested paths share the record of the outermost path that is written to.
+- If that outer path gets no backups, the written paths inside it have records of their own.
 """
 
 from collections.abc import Iterable, Mapping
@@ -37,34 +38,43 @@ from pyswarm.manager.resources.volume_records.outdated import is_unsent, remembe
 from pyswarm.manager.resources.volume_records.path_stacks import with_stacks
 from pyswarm.manager.resources.volume_records.settings import check_settings
 
-#: By the name of a service, and by path.
+#: How services use paths, by the name of the service and then by path.
 Uses = Mapping[str, Mapping[str, PathUse]]
-#: The changes of one transaction are limited.
+#: How many tasks of a service get new ``paths`` at once, because the size of a transaction is limited.
 _MAX_TASKS = 100
 
 
 def recordable(label: str) -> dict[str, PathUse]:
-    """The paths in a service's label that may get a record or join one."""
+    """Returns the paths in a service's ``PATHS_LABEL`` that may get a record or join a record, each with its use.
+    Paths on network file systems and system paths may not.
+    """
     return {path: use for path, use in decode_paths(label).items() if not use.share and not why_left_out(path)}
 
 
 def _sources(spec: ServiceSpec) -> set[str]:
+    """Returns the host paths that the service mounts."""
     return set(filter(None, map(source_of, spec.task_template.container_spec.mounts)))
 
 
 def _uses_of(spec: ServiceSpec) -> dict[str, PathUse]:
-    """A label gives a service nothing that it does not mount."""
+    """Returns how the service uses each recordable path in its label. Paths that it does not mount are left out,
+    so that a label alone gives a service no access.
+    """
     sources = _sources(spec)
     return {path: use for path, use in recordable(spec.labels.get(PATHS_LABEL, "")).items() if path in sources}
 
 
 def paths_on(view: View, node_id: str) -> dict[str, Volume]:
-    """The records of a node's paths."""
+    """Returns the records of a node's host paths, by path."""
     return {v.spec.name: v for v in view.volumes.values() if v.node_id == node_id and is_path(v.spec.name)}
 
 
 def with_paths(tx: Transaction, service: Service) -> Service:
-    """The service with its ``paths``. It keeps one for as long as its claim, so that a rollback finds it."""
+    """Returns the service with ``paths`` set to the recorded paths that its tasks follow, including written paths
+    that are yet to get a record.
+
+    A path stays listed for as long as the service has a claim on it, so that a rollback finds it.
+    """
     is_named = PATHS_LABEL in service.spec.labels or bool(service.paths)
     if not (is_named and follows_by_name(service) and tx.can_store(features.HOST_PATHS)):
         return replace(service, paths=())
@@ -85,7 +95,9 @@ def _is_claimed(volume: Volume, service_name: str) -> bool:
 
 
 def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
-    """Gives each written path a record on the node unless another one covers it, and the services their claims."""
+    """Creates a record on the node for each written path in ``uses``, unless the record of an outer path covers
+    it. Also applies the paths' options, and gives the services their claims.
+    """
     records = paths_on(tx.view, node_id)
     for path in sorted({path for own in uses.values() for path, use in own.items() if use.is_written}):
         outer = records.get(innermost(records, path))
@@ -106,6 +118,9 @@ def record_paths(tx: Transaction, node_id: str, uses: Uses) -> None:
 
 
 def _covers_inner(outer: Volume) -> bool:
+    """Returns whether a path's record also stands for the paths inside it. It does unless the path gets no
+    backups, because they are turned off, it is a cache, or it is too large.
+    """
     settings = outer.settings
     if settings.backup_every_s:
         return True
@@ -114,7 +129,9 @@ def _covers_inner(outer: Volume) -> bool:
 
 
 def _options_of(path: str, uses: Uses) -> dict[str, str]:
-    """Data may be discarded only if all that write to it agree."""
+    """Returns the options that the services' labels give a path, merged. ``cache`` is dropped unless all services
+    that write to the path agree, because it allows the data to be discarded.
+    """
     given = [uses[name][path] for name in sorted(uses) if path in uses[name]]
     options = {key: text for use in given for key, text in use.options.items()}
     if len({use.options.get("cache") for use in given if use.is_written}) > 1:
@@ -123,7 +140,9 @@ def _options_of(path: str, uses: Uses) -> dict[str, str]:
 
 
 def with_path_options(view: View, volume: Volume, options: Mapping[str, str]) -> Volume:
-    """The record with the settings of a label. Raises InvalidArgument."""
+    """Returns a path's record with the settings in the options of its label. Raises InvalidArgument if the path
+    cannot have them.
+    """
     with_options(VolumeSettings(), options)
     spec = VolumeSpec(name=volume.spec.name, options=dict(options))
     changed = with_mount_settings(without_former_cache(volume, spec), spec)
@@ -132,6 +151,9 @@ def with_path_options(view: View, volume: Volume, options: Mapping[str, str]) ->
 
 
 def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]:
+    """Returns the claims that a service gets on a path of the node: for slot 1, and for each slot with a wanted
+    task there. A service that does not exist yet gets a claim without an id.
+    """
     if (service := view.services.by_name(service_name)) is None:
         return [VolumeClaim(service_name=service_name, slot=1)]
     tasks = view.tasks.by_service(service.id)
@@ -140,6 +162,7 @@ def _claims_of(view: View, service_name: str, node_id: str) -> list[VolumeClaim]
 
 
 def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
+    """Returns the record with these claims added. Each replaces an earlier claim of the same slot."""
     for claim in claims:
         if all(replace(each, first_task="") != claim for each in volume.claims):
             others = (each for each in volume.claims if not is_same_slot(each, claim))
@@ -148,8 +171,10 @@ def _with_claims(volume: Volume, claims: Iterable[VolumeClaim]) -> Volume:
 
 
 def regroup(tx: Transaction, node_id: str) -> None:
-    """Brings the node's records in line with their services' labels and their own sizes, and the services and
-    their tasks with the records."""
+    """Updates the records of a node's host paths to match their services' labels, splitting and merging the
+    records of nested paths as needed. Then updates ``paths`` of these services and their tasks to match the
+    records.
+    """
     view, records = tx.view, paths_on(tx.view, node_id)
     names = sorted({claim.service_name for volume in records.values() for claim in volume.claims})
     services = [s for s in map(view.services.by_name, names) if s is not None and PATHS_LABEL in s.spec.labels]
@@ -172,13 +197,21 @@ def regroup(tx: Transaction, node_id: str) -> None:
 
 
 def _is_apart(view: View, service: Service, path: str, node_id: str) -> bool:
-    """Whether the service has the path in a record of its own that has left the outer one's node."""
+    """Returns whether the service keeps ``path`` in a record that is on another node than ``node_id``, as after an
+    inner path has moved away from its outer path.
+    """
     claim = VolumeClaim(service_id=service.id, service_name=service.spec.name, slot=1)
     record = innermost(service.paths, path)
     return any(volume.node_id != node_id for volume in view.volumes.claimed_by(claim, record))
 
 
 def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Service]) -> None:
+    """Removes the claims that a path's record no longer needs: all claims if an outer record takes them over, or
+    else those of services that have stopped using the record.
+
+    A record that loses its last claim is deleted, unless the path is lost. So is an unclaimed record whose path a
+    user has deleted.
+    """
     view, path = tx.view, volume.spec.name
     others = {name: each for name, each in paths_on(view, volume.node_id).items() if name != path}
     outer = others.get(innermost(others, path))
@@ -188,7 +221,8 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
     else:
         leaving = {service.spec.name for service in services if _leaves(view, service, path, others)}
         kept = tuple(claim for claim in volume.claims if claim.service_name not in leaving)
-    # Such as replaced data, once its user has deleted it. Unsent data has a backup only as a step of its return.
+    # This is the case for replaced data that its user has deleted. Unsent data is backed up only as a step of its
+    # return, so its backups do not keep the record.
     is_deleted = volume.is_missing and not volume.claims and (is_unsent(volume) or not copies_of(view, volume))
     if kept == volume.claims and not is_deleted:
         return
@@ -200,7 +234,9 @@ def _merge_or_release(tx: Transaction, volume: Volume, services: Iterable[Servic
 
 
 def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
-    """The inner path keeps its own backups until the outer one has shown that it gets some."""
+    """Returns whether the record of an outer path takes over the claims of the record of a path inside it. The
+    inner path keeps its own record and backups until the outer path has shown that it gets backups too.
+    """
     if not _covers_inner(outer) or not outer.claims or is_lost(view, outer) or is_lost(view, inner):
         return False
     has_default = view.cluster is not None and view.cluster.spec.pyswarm.volume_backup_every_s
@@ -210,8 +246,12 @@ def _takes_over(view: View, outer: Volume, inner: Volume) -> bool:
 
 
 def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> bool:
-    """Whether all that the service mounts in the path is left out by its label, or has a record further in. A
-    claim that is not among its ``paths`` yet is for its next label."""
+    """Returns whether the service's claims on the record of ``path`` are to be removed.
+
+    They are if the service has mounts in that path, and each of them is left out by its label or belongs to one of
+    the ``others``, a record further in. The claims stay while the service may roll back. They also stay if
+    ``path`` is not among the service's ``paths`` yet, because they were then made for its next label.
+    """
     if path not in service.paths or _may_roll_back(view, service):
         return False
     mounted = {source for source in _sources(service.spec) if is_within(source, path)}
@@ -220,6 +260,9 @@ def _leaves(view: View, service: Service, path: str, others: Iterable[str]) -> b
 
 
 def _may_roll_back(view: View, service: Service) -> bool:
+    """Returns whether an update of the service is under way or about to begin, so that a rollback may still
+    follow.
+    """
     if service.update_status is not None and service.update_status.state == "updating":
         return True
     wanted = (task for task in view.tasks.by_service(service.id) if task.is_wanted and not task.status.state.ended)
@@ -227,12 +270,15 @@ def _may_roll_back(view: View, service: Service) -> bool:
 
 
 def _differs(task: Task, service: Service) -> bool:
+    """Returns whether the task's container spec differs from its service's in anything but the mounts."""
     own, wanted = task.spec.container_spec, service.spec.task_template.container_spec
     return replace(own, mounts=wanted.mounts) != wanted
 
 
 def _update_service(tx: Transaction, service: Service) -> None:
-    """A task that has a node gets only paths that are recorded there."""
+    """Updates ``paths`` of the service and of its tasks to match the records. A task that is placed already is
+    updated only if all these paths are recorded on its node.
+    """
     if (changed := with_paths(tx, service)) != service:
         tx.update(changed)
     tasks = (task for task in tx.view.tasks.by_service(service.id) if not task.status.state.ended)
@@ -242,7 +288,10 @@ def _update_service(tx: Transaction, service: Service) -> None:
 
 
 def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
-    """Release 0.4 has recorded a volume with ``o: bind`` under its name, although that has no files."""
+    """Deletes the node's records of volumes with ``o: bind`` whose services now follow the bound path itself,
+    unless such a volume has copies. Release 0.4 recorded these volumes by name, although the files belong to the
+    path.
+    """
     view = tx.view
     for volume in [v for v in view.volumes.values() if v.node_id == node_id and v.claims]:
         if (device := bound_path(volume.spec.options)) and not copies_of(view, volume):
@@ -252,7 +301,11 @@ def _forget_bound_volumes(tx: Transaction, node_id: str) -> None:
 
 
 def inclusion(service: Service, source: str = "") -> str:
-    """How a project has the swarm keep that path, or the first one without a record; empty if there is no way."""
+    """Returns advice on how a Compose project can make the swarm keep a bind-mounted path like a volume.
+
+    The advice is about the path ``source``, or else about the service's first bind mount without a record. Empty
+    if there is no such way.
+    """
     mounts = (m for m in unrecorded_binds(service) if source in ("", m.source) and not why_left_out(source_of(m)))
     if PROJECT_LABEL not in service.spec.labels or (mount := next(mounts, None)) is None:
         return ""

@@ -1,4 +1,6 @@
-"""The constraint that ``compose up`` of earlier releases added for shared volumes and paths. Pure."""
+"""Recognizes the update that removes a *pin*: the placement constraint that ``compose up`` of earlier releases
+added for shared volumes and paths. Pure.
+"""
 
 from msgspec.structs import replace
 
@@ -8,8 +10,10 @@ from pyswarm.common.types import ServiceSpec
 
 
 def only_unpins(spec: ServiceSpec, present: ServiceSpec) -> bool:
-    """Whether ``spec`` is the present one without that constraint, or with its paths named. The constraint stays
-    if the user's file has it too."""
+    """Returns whether ``spec`` differs from the ``present`` spec only by dropping the constraint that ``compose
+    up`` had added, or by naming its paths in ``PATHS_LABEL``. The constraint may stay if the user's file has it
+    too.
+    """
     added, paths = present.labels.get(HOST_LABEL), spec.labels.get(PATHS_LABEL)
     if added is None and (paths is None or PATHS_LABEL in present.labels):
         return False

@@ -1,6 +1,8 @@
-"""Compares the records of volumes with what their nodes list. So a volume that was deleted on its host is noticed
-while no task runs, and the plain volumes of release 0.3 are known to have data. For a missing volume it notes
-which nodes have one of its name."""
+"""Compares the records of volumes and paths with what their nodes actually have.
+
+So a volume that was deleted on its host is noticed while no task runs, and the plain volumes of release 0.3 become
+known to have data. For a missing volume, the record notes which nodes have a volume of its name.
+"""
 
 import math
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -29,7 +31,7 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 from pyswarm.proto.queries import INSPECT_PATHS, LIST_VOLUMES
 
 INTERVAL_S = 60.0
-#: For a node that did not answer or misses a volume, which a user may be putting back.
+#: How soon a node is asked again if it did not answer, or if it lacks a volume, which a user may be putting back.
 RETRY_S = 5.0
 _TIMEOUT_S = 3.0
 _MAX_FOUND = 3
@@ -37,14 +39,19 @@ _MAX_PATH_CHARS = 4096
 
 
 class PresenceWatcher(StoreLoop):
-    """Asks each node with volumes once a minute, and at once when it comes back, makes one or rejects a task."""
+    """The leader's loop that asks nodes which volumes and paths they have, and marks the records as present or
+    missing.
+
+    It asks each node with volumes once a minute, and at once when the node comes back, creates a volume or rejects
+    a task.
+    """
 
     name = "volume-presence"
 
     def __init__(self, store: Store, clock: Clock, queries: QueryBroker) -> None:
         super().__init__(store, clock)
         self._queries = queries
-        #: The ids of the nodes to ask now, and of those to ask at ``_retry_at_s``.
+        #: The ids of the nodes to ask now, and of the nodes to ask again at ``_retry_at_s``.
         self._due: set[str] = set()
         self._retried: set[str] = set()
         self._round_at_s = self._retry_at_s = 0.0
@@ -86,6 +93,9 @@ class PresenceWatcher(StoreLoop):
         self.wake_in(next_s - self.clock.monotonic())
 
     async def _check(self, node_ids: Collection[str]) -> None:
+        """Asks these nodes for their volumes and paths, and updates the records. Schedules a retry for the nodes
+        that did not answer or lack a volume.
+        """
         view = self.store.view
         volumes = [v for v in view.volumes.values() if v.node_id in node_ids and not is_gone(view, v.node_id)]
         missing = [v for v in view.volumes.values() if v.is_missing and not is_gone(view, v.node_id)]
@@ -127,7 +137,9 @@ class PresenceWatcher(StoreLoop):
             self._retried |= again
 
     async def _inspect(self, volumes: Iterable[Volume]) -> tuple[dict[str, PathInfo], list[str]]:
-        """What the nodes have at these paths, by the records' ids; and the nodes that have not answered."""
+        """Asks the nodes of these path records what they have at the paths. Returns the answers by record id, and
+        the ids of the nodes that did not answer.
+        """
         requests: dict[str, list[str]] = {}
         for volume in volumes:
             requests.setdefault(volume.node_id, []).append(volume.spec.name)
@@ -138,7 +150,9 @@ class PresenceWatcher(StoreLoop):
 def by_volume_id(
     asked: Mapping[str, Sequence[str]], replies: Mapping[str, Sequence[PathInfo]]
 ) -> dict[str, PathInfo]:
-    """The nodes' answers about paths, by the id that a record of each has or would have."""
+    """Returns the nodes' replies about paths, keyed by the id that the record of each path on that node has or
+    would have. ``asked`` and ``replies`` are by node id, and list the paths in the same order.
+    """
     pairs = ((key, pair) for key, infos in replies.items() for pair in zip(asked[key], infos, strict=False))
     return {volume_id(node_id, path): info for node_id, (path, info) in pairs}
 
@@ -146,7 +160,9 @@ def by_volume_id(
 async def ask_about_paths(
     queries: QueryBroker, view: View, paths: Sequence[str], node_ids: Collection[str], at_most_s: float = math.inf
 ) -> dict[str, PathInfo]:
-    """Returns what these nodes have at the paths, by ``by_volume_id``. Nodes that do not answer are left out."""
+    """Asks these nodes what they have at the paths, and returns the answers by ``volume_id`` of node and path.
+    Nodes that are away, are too old or do not answer are left out.
+    """
     requests = {}
     for node in view.nodes.values():
         can_answer = read_by(node.description) >= features.HOST_PATHS and not node.status.is_away
@@ -159,7 +175,9 @@ async def ask_about_paths(
 
 
 async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable[Volume]) -> dict[str, PathInfo]:
-    """Asks about the paths among the volumes: their own nodes, or all nodes if one of those is gone."""
+    """Asks what hosts have at the paths among ``volumes``, and returns the answers by ``volume_id`` of node and
+    path. The paths' own nodes are asked, or all nodes if one of these nodes is gone.
+    """
     records = [volume for volume in volumes if is_path(volume.spec.name)]
     node_ids = {record.node_id for record in records}
     if any(is_gone(view, node_id) for node_id in node_ids):
@@ -168,7 +186,9 @@ async def ask_before_restore(queries: QueryBroker, view: View, volumes: Iterable
 
 
 async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]) -> dict[str, PathInfo]:
-    """What one node has at each path."""
+    """Asks one node what it has at each path, and returns the answers by path. Raises Unavailable for an invalid
+    response.
+    """
     infos = await queries.ask(node_id, INSPECT_PATHS, list(paths)) if paths else []
     if len(infos) != len(paths):
         raise Unavailable(f"the response of node {node_id} about its paths is invalid")
@@ -176,17 +196,25 @@ async def inspect_paths(queries: QueryBroker, node_id: str, paths: Sequence[str]
 
 
 def is_in_place(volume: Volume, info: PathInfo) -> bool:
-    """Whether a path exists, and not just as the directory that a disk would be mounted on."""
+    """Returns whether a node's report shows that the path exists, and on the file system that its record names.
+    The empty directory beneath a disk that is not mounted does not count.
+    """
     return info.state is not PathState.MISSING and volume.mount_point in ("", _mount_point(info))
 
 
 def _mount_point(info: PathInfo) -> str:
+    """Returns the reported mount point in the form in which it is stored: limited in length, and escaped."""
     # The node compares this with its own text, so spaces at its end have to stay.
     return escaped(info.mount_point[:_MAX_PATH_CHARS])
 
 
 def as_inspected(volume: Volume, info: PathInfo) -> Volume:
-    """The record of a path after its node's report. With a refusal, the node may not have seen what kind it is."""
+    """Returns a path's record, updated from its node's report: whether the path is missing, whether it is a file,
+    and its mount point.
+
+    A report with a refusal does not remove the label for a file, because the node may not have seen what kind of
+    path it is.
+    """
     if volume.restore.is_incomplete:
         return volume
     if not is_in_place(volume, info):
@@ -199,10 +227,12 @@ def as_inspected(volume: Volume, info: PathInfo) -> Volume:
 
 
 def _is_new_path(volume: Volume) -> bool:
+    """Returns whether the record is that of a path which its node has not reported yet."""
     return is_path(volume.spec.name) and not volume.mount_point
 
 
 def _is_busy(view: View, volume: Volume) -> bool:
+    """Returns whether an operation on the volume is under way."""
     return any(volume.id in op.spec.volumes for op in view.operations.values() if not op.state.ended)
 
 
@@ -211,18 +241,28 @@ def _has_got_data(old: object, new: Volume) -> bool:
 
 
 def _present(listed: Iterable[VolumeInfo]) -> dict[str, VolumeInfo]:
-    """A volume with a size is still listed when its files are gone, but without that size."""
+    """Returns a node's listed volumes by name, without the sized volumes whose files are gone. A node still lists
+    such a volume, but with a size of 0.
+    """
     return {each.name: each for each in listed if each.usage is None or each.usage.size_bytes}
 
 
 def is_substitute(volume: Volume, listed: VolumeInfo) -> bool:
-    """Whether somebody has made the ``listed`` volume in place of the swarm's, as any ``docker run -v`` does.
-    The engine's time of creation cannot tell: up to Docker 20.10 it changes with the files."""
+    """Returns whether the ``listed`` volume is not the swarm's, but a new volume that somebody has created under
+    its name, as any ``docker run -v`` does.
+
+    The swarm's label tells them apart. The engine's time of creation cannot: up to Docker 20.10 it changes with
+    the files.
+    """
     return (volume.is_missing or volume.is_labelled) and listed.usage is None and VOLUME_LABEL not in listed.labels
 
 
 def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]]) -> tuple[str, ...]:
-    """``listed`` has the names on the nodes that were asked."""
+    """Returns the ids of a few nodes that have an unused volume with the name of this missing volume, its own node
+    first. Empty if the volume is not missing.
+
+    ``listed`` has the volume names on the nodes that were just asked. For other nodes, the earlier finding stands.
+    """
     if not volume.is_missing:
         return ()
     name = volume.spec.name
@@ -233,7 +273,9 @@ def _found_on(view: View, volume: Volume, listed: Mapping[str, Collection[str]])
 
 
 def as_seen(view: View, volume: Volume, *, is_there: bool, can_mark: bool) -> Volume:
-    """The record of a volume that its node has, or has not. ``can_mark``: all managers know ``is_missing``."""
+    """Returns a named volume's record, updated for whether its node has listed the volume (``is_there``).
+    ``can_mark`` says that all managers know the field ``is_missing``.
+    """
     if volume.restore.is_incomplete:
         return volume
     if not volume.uid:

@@ -1,4 +1,6 @@
-"""Which services have to be on the node of a Traefik, as its Docker provider sees no other. Pure."""
+"""Decides which services have to be on the same node as a Traefik proxy, whose Docker provider sees only the
+containers of its own host. Pure.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -10,12 +12,14 @@ from pyswarm.manager.resources.volume_records.sidecars import owner_name, same_s
 
 
 def is_proxy(service: Service) -> bool:
-    """Whether ``compose up`` has found the service to be Traefik."""
+    """Returns whether ``compose up`` has marked the service as Traefik, and the service stays on one host."""
     return TRAEFIK_LABEL in service.spec.labels and _stays_together(service)
 
 
 def proxy_links(services: Collection[Service]) -> dict[str, list[str]]:
-    """By id, the services behind each proxy and the proxies in front of each service."""
+    """Returns, by service id, the ids of the services behind each Traefik and of the Traefiks in front of each
+    service.
+    """
     links: dict[str, list[str]] = {}
     for proxy in filter(is_proxy, services):
         for service in _behind(proxy, services):
@@ -25,13 +29,17 @@ def proxy_links(services: Collection[Service]) -> dict[str, list[str]]:
 
 
 def _behind(proxy: Service, services: Collection[Service]) -> Iterator[Service]:
+    """Yields the services that have to be on the proxy's node. They share a network with the proxy, and either
+    have Traefik's routing labels or give the proxy its access to the engine.
+    """
     named = {service.spec.name: service for service in services}
     networks = _networks(proxy, named)
     near = [s for s in services if s is not proxy and _stays_together(s) and networks & _networks(s, named)]
     yield from filter(_is_routed, near)
     if not _has_socket(proxy):
-        # It asks through another container, such as docker-socket-proxy. With the swarm's API and without routes,
-        # it may use the swarm provider, for which any manager will do.
+        # The proxy asks the engine through another container, such as docker-socket-proxy. If that container has
+        # the swarm's API and there are no routes, the proxy may use the swarm provider, for which any manager will
+        # do.
         has_routes = any(map(_is_routed, (proxy, *near)))
         yield from (s for s in near if _has_socket(s) and (has_routes or s.spec.labels.get(KEEP_LABEL) == "true"))
 
@@ -41,10 +49,14 @@ def _is_routed(service: Service) -> bool:
 
 
 def _stays_together(service: Service) -> bool:
+    """Returns whether the service is a long-running service of a Compose project that does not ask for several
+    hosts, and follows its data.
+    """
     return follows_by_name(service) and not service.spec.mode.is_job
 
 
 def _networks(service: Service, named: Mapping[str, Service]) -> set[str]:
+    """Returns the networks that the service's tasks are on. A sidecar is on the networks of its owner."""
     owner = named.get(owner_name(service.spec))
     spec = owner.spec if owner is not None and same_stack(service.spec.labels, owner) else service.spec
     return {attachment.target for attachment in spec.task_template.networks} - {"none"}

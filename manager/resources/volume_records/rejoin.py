@@ -1,8 +1,9 @@
-"""Transfers the volume claims of a host's former node to the node that it rejoined as.
+"""Transfers the volume claims of a host's former node to the new node as which the host has joined again.
 
-The host shows a proof (``common.security.node_proof``). It gets claims and outdated copies, and nothing else:
-its id, role, labels and certificate are those of a new node. A claim that has moved to another node since stays
-there.
+- The host has to show a proof that it was the former node (``common.security.node_proof``).
+- It gets claims and outdated copies, and nothing else: its id, role, labels and certificate are those of a new
+  node.
+- A claim that has moved to another node in the meantime stays there.
 """
 
 from collections.abc import Collection, Sequence
@@ -38,7 +39,11 @@ RETRY_S = 2.0
 
 
 class RejoinWatcher(StoreLoop):
-    """While nodes that are gone have data of the swarm, asks each node that has joined since for its proofs."""
+    """The leader's loop that gives a host its volumes back when it joins again as a new node.
+
+    While nodes that are gone have data of the swarm, it asks each node that has joined since then for proofs of
+    its former identities.
+    """
 
     name = "rejoin"
 
@@ -86,7 +91,9 @@ class RejoinWatcher(StoreLoop):
                 self._proofs[node_id] = []  # an earlier release does not know the query
 
     async def _use(self, node: Node, proof: NodeProof) -> bool:
-        """Moves the claims that the proof entitles the node to. Returns False if that has to be tried again."""
+        """Moves to ``node`` the claims to which its proof entitles it. Returns False if that has to be retried,
+        and True if it is done or has failed for good.
+        """
         try:
             names = {volume.name for volume in await self._queries.ask(node.id, LIST_VOLUMES, VolumeQuery())}
             paths = paths_on(self.store.view, proof.node_id)
@@ -110,8 +117,12 @@ class RejoinWatcher(StoreLoop):
 
 
 def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection[str]) -> list[str]:
-    """Moves the former node's claims to ``node_id``, for the volumes among ``names``, which that node has.
-    Returns the names of those volumes. Raises PermissionDenied if the proof does not count."""
+    """Moves the claims and outdated copies of the former node in ``proof`` to ``node_id``, and returns the names
+    of the volumes whose claims have moved.
+
+    Only the volumes among ``names``, which the new node has, are moved. Raises PermissionDenied if the proof is
+    not genuine, or if the host may be a clone.
+    """
     volumes = [volume for volume in stranded_volumes(tx.view) if volume.node_id == proof.node_id]
     node = tx.view.nodes.get(node_id)
     has_outdated = any(copy.node_id == proof.node_id for _, copy in outdated_copies(tx.view))
@@ -129,14 +140,19 @@ def take_over(tx: Transaction, node_id: str, proof: NodeProof, names: Collection
 
 
 def _is_used(view: View, node_id: str, name: str) -> bool:
-    """Whether a slot was placed on the node before its proof arrived. Two slots must not write to one volume."""
+    """Returns whether a slot has claimed the node's volume of this name already, as happens if the slot was placed
+    before the node's proof arrived. A second slot must not write to that volume.
+    """
     volume = view.volumes.get(volume_id(node_id, name))
     return volume is not None and any(claim.service_id and claim.slot for claim in volume.claims)
 
 
 def _require_no_clone(node: Node, proof: NodeProof, seen_at: datetime) -> None:
-    """A clone of the former node's disk has the key too. If the former node still ran after this host had left, or
-    beside the new ``node``, this host is such a clone, and its data is older."""
+    """Raises PermissionDenied if the new ``node`` may be a clone of the former node's disk, with older data.
+
+    A clone has the former node's key too. It is recognized because the former node was still seen (``seen_at``)
+    after this host had left, or while the new node was up.
+    """
     if seen_at > proof.left_at + LEAVE_TOLERANCE or seen_at > (node.status.since or node.created_at):
         raise PermissionDenied(
             f"node {proof.node_id} was seen until {seen_at:%Y-%m-%d %H:%M:%S}, after this host had left at "
@@ -145,8 +161,11 @@ def _require_no_clone(node: Node, proof: NodeProof, seen_at: datetime) -> None:
 
 
 def _is_genuine(view: View, proof: NodeProof) -> bool:
-    """Whether the proof's key is one that the former node reported, or one that the swarm certified for it. Former
-    roots do not count, as a root may have been replaced because somebody has its key."""
+    """Returns whether the proof is for this swarm, and was signed with a key that the former node reported or that
+    the swarm certified for it.
+
+    Former root certificates do not count, as a root may have been replaced because somebody has its key.
+    """
     certificate, cluster = signer_of(proof), view.cluster
     if certificate is None or cluster is None or proof.cluster_id != cluster.id:
         return False

@@ -14,7 +14,9 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def relocated(volume: Volume, node_id: str) -> Volume:
-    """The record of the same data on another node. All of it travels, except for what concerns the former node."""
+    """Returns the record that the volume has once its data is on another node. Everything is kept, except for the
+    fields that describe the former node, and the claims of global services.
+    """
     return replace(
         volume,
         id=volume_id(node_id, volume.spec.name),
@@ -30,7 +32,9 @@ def relocated(volume: Volume, node_id: str) -> Volume:
 
 
 def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
-    """Stores ``moved`` in place of ``volume``, and of a record that its node has already. Returns it."""
+    """Deletes the record ``volume`` and stores ``moved``, which overwrites any record of that name on its node.
+    Returns the stored record.
+    """
     if tx.can_store(features.MOVED_OUT_VOLUMES):
         moved = replace(moved, last_used_on=volume.last_used_on or volume.node_id)
     tx.delete(volume)
@@ -38,8 +42,12 @@ def move_record(tx: Transaction, volume: Volume, moved: Volume) -> Volume:
 
 
 def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: bool) -> None:
-    """Makes the slots that keep data in ``volume`` use the volume of that name which another node has already. If
-    the former node is gone, its tasks are given up, so that the next ones need not wait for them."""
+    """Makes the slots that keep data in ``volume`` use the volume of the same name that the node ``node_id`` has
+    already.
+
+    ``is_same_data`` says that it is the same data, as on a host that has joined again. If the former node is gone,
+    the slots' tasks there are given up, so that their successors need not wait for them.
+    """
     # A host that joins again has the same links. Those of adopted data are recorded when its node reports them.
     moved = replace(relocated(volume, node_id), real_path=volume.real_path if is_same_data else "")
     if is_gone(tx.view, volume.node_id):
@@ -51,19 +59,23 @@ def move_claims(tx: Transaction, volume: Volume, node_id: str, *, is_same_data: 
         tx.update(replace(volume, claims=staying))
         put_volume(tx, found)
     elif not volume.uid or (found.uid and copies_of(tx.view, found)):
-        move_record(tx, volume, found)  # a volume with copies of its own keeps its identity, and so them
+        move_record(tx, volume, found)  # a volume keeps its identity if it has copies, to keep them
     else:
         move_record(tx, volume, _merged(moved if is_same_data else _with_files_of(tx, moved, found), found))
 
 
 def with_other_data(tx: Transaction, volume: Volume) -> Volume:
-    """The record of a volume whose data a user has chosen. Its earlier backups stay, but no recovery takes one."""
+    """Returns the volume's record with the note that its data was replaced now. Its earlier backups stay, but no
+    recovery chooses them any more.
+    """
     can_mark = tx.can_store(features.REPLACED_VOLUMES)
     return replace(volume, replacement=Replacement(at=tx.now)) if can_mark else volume
 
 
 def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
-    """What was known of the former files does not hold for other ones."""
+    """Returns the ``moved`` record for the case that it stands for other files, those of ``found``. It is marked
+    as replaced, and the facts about its files are taken from ``found``.
+    """
     return replace(
         with_other_data(tx, moved),
         restore=found.restore,
@@ -75,7 +87,11 @@ def _with_files_of(tx: Transaction, moved: Volume, found: Volume) -> Volume:
 
 
 def _merged(moved: Volume, found: Volume) -> Volume:
-    """Keeps how the volume was created on its new node, and a later epoch that it has there."""
+    """Returns one record for a volume that moves to a node which has the record ``found`` under that name.
+
+    The result keeps the identity of ``moved``. From ``found`` it takes the spec, the claims, any settings, and a
+    later epoch.
+    """
     settings = found.settings
     if settings == VolumeSettings():
         settings = moved.settings

@@ -16,7 +16,9 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of
 
 
 def check_settings(view: View, name: str, settings: VolumeSettings, present: VolumeSettings) -> None:
-    """Raises InvalidArgument if the volume cannot go from the ``present`` settings to these."""
+    """Raises InvalidArgument if the volume ``name`` cannot change from its ``present`` settings to
+    ``settings``.
+    """
     if is_path(name) and (settings.size_bytes or settings.standby or settings.file_system != BTRFS):
         raise InvalidArgument(f"{name} is a path, which has no size, file system or standby: use a named volume")
     if settings.is_cache and (settings.standby or settings.backup_every_s):
@@ -56,7 +58,9 @@ def _check_backups(view: View, name: str, settings: VolumeSettings, present: Vol
 
 
 def check_mounts(view: View, service: Service, present: Service | None) -> None:
-    """Raises InvalidArgument if a mount that is new in the service has settings that cannot take effect."""
+    """Raises InvalidArgument if a mount that is new in the service has volume settings that cannot take effect.
+    ``present`` is the stored service, or None for a new service.
+    """
     known = present.spec.task_template.container_spec.mounts if present is not None else ()
     for mount in service.spec.task_template.container_spec.mounts:
         options = own_options(local_options(mount))
@@ -80,6 +84,9 @@ def check_mounts(view: View, service: Service, present: Service | None) -> None:
 
 
 def _check_change(view: View, service: Service, former: ServiceSpec, volume: Volume, slot: int) -> None:
+    """Raises InvalidArgument if the service's changed mount asks an existing volume for settings that it cannot
+    get, or for more space than its node has free.
+    """
     name, present = volume.spec.name, volume.settings
     before = volumes_of_slot(service, former, slot)
     for spec in volumes_of_slot(service, service.spec, slot):

@@ -1,4 +1,6 @@
-"""Which service's network a sidecar uses: that of its *owner*. Pure."""
+"""Relates sidecars to their owners. A sidecar runs in the network namespace of another service, its *owner*.
+Pure.
+"""
 
 from collections.abc import Iterable
 
@@ -7,18 +9,24 @@ from pyswarm.common.types import Service, ServiceSpec, Task
 
 
 def owner_name(spec: ServiceSpec) -> str:
-    """Empty unless the service is a sidecar."""
+    """Returns the name of the service whose network namespace this service uses. Empty unless the service is a
+    sidecar.
+    """
     return spec.task_template.pyswarm.network_service
 
 
 def same_stack(labels: dict[str, str], other: Service) -> bool:
-    """Whether a sidecar with these labels may know of the other service at all."""
+    """Returns whether a service with these labels is in the same stack as ``other``. A sidecar may use only an
+    owner in its own stack.
+    """
     stack = labels.get(STACK_LABEL)
     return bool(stack) and other.spec.labels.get(STACK_LABEL) == stack
 
 
 def why_no_owner(owner: ServiceSpec, sidecar: ServiceSpec) -> str:
-    """Why a service of the same stack cannot be the sidecar's owner; empty if it can."""
+    """Returns why the service ``owner``, which is in the same stack, cannot be the sidecar's owner. Empty if it
+    can.
+    """
     if owner.mode.is_job:
         return f"{owner.name} is a job"
     if owner_name(owner):
@@ -31,7 +39,9 @@ def why_no_owner(owner: ServiceSpec, sidecar: ServiceSpec) -> str:
 
 
 def sharing_network(spec: ServiceSpec, services: Iterable[Service]) -> list[Service]:
-    """The other services whose tasks share a network namespace with those of this spec."""
+    """Returns the other services whose tasks share a network namespace with the tasks of ``spec``: its sidecars,
+    or its owner and that owner's other sidecars.
+    """
     owner = owner_name(spec) or spec.name
     return [
         other
@@ -43,5 +53,7 @@ def sharing_network(spec: ServiceSpec, services: Iterable[Service]) -> list[Serv
 
 
 def has_network(task: Task) -> bool:
-    """Whether sidecars may join the task, or stay with it."""
+    """Returns whether sidecars may join or stay in the network namespace of this task. The task must be wanted and
+    placed, and neither ended nor unhealthy.
+    """
     return task.is_wanted and task.is_placed and not task.status.state.ended and not task.status.unhealthy

@@ -1,4 +1,4 @@
-"""Which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
+"""Decides which tasks are kept stopped, so that nothing writes to their volumes. Pure."""
 
 from pyswarm.common.command_lines import in_quotes, quoted_command
 from pyswarm.common.services.stop_reasons import HELD
@@ -19,14 +19,17 @@ from pyswarm.manager.resources.volume_records.stranded import is_gone
 
 
 def tasks_using(view: View, volume: Volume) -> list[Task]:
-    """The tasks that mount the volume and were not seen to have ended."""
+    """Returns the tasks on the volume's node that mount the volume and are not known to have ended."""
     placed = (t for t in view.tasks.by_node(volume.node_id) if t.is_placed and not t.status.state.ended)
     return [task for task in placed if _mounts(task, volume)]
 
 
 def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
-    """The volumes whose tasks must not run, each with the reason: an operation, or a later epoch elsewhere.
-    Outdated and removed copies are among them, without claims."""
+    """Returns the volumes on which no task may run, each with the message that says why, such as an operation or a
+    newer copy on another node.
+
+    Outdated copies and the standbys of removed volumes are included, as records that have only a name and a node.
+    """
     stops = ((view.volumes.get(volume_id), op) for op in view.operations.values() for volume_id in op.stops)
     found = [(v, f"{HELD}{op.spec.kind} of volume {v.spec.name}") for v, op in stops if v is not None]
     for volume in view.volumes.values():
@@ -53,7 +56,9 @@ def stopped_volumes(view: View) -> list[tuple[Volume, str]]:
 
 
 def _later_host(view: View, volume: Volume, backup: Backup) -> str:
-    """Returns why a path of a restored swarm waits, and the ways on that the present nodes allow."""
+    """Returns the end of the message for a path that a restored swarm has recorded on an earlier host. It names
+    the later host, and the ways to continue that the present nodes allow.
+    """
     ref, hostname = volume_ref(view, volume), backup.spec.hostname
     readable = newest_copy(view, volume)
     if any(not node.status.is_away for node in view.nodes.named(hostname)):
@@ -72,7 +77,11 @@ def _later_host(view: View, volume: Volume, backup: Backup) -> str:
 
 
 def why_held(stopped: list[tuple[Volume, str]], task: Task, node_id: str) -> str:
-    """Why a task must wait, if it has data in one of these volumes or would mount one on that node; else empty."""
+    """Returns why the task must not run, or an empty text if it may.
+
+    ``stopped`` is the result of ``stopped_volumes``. The task is held if it mounts one of these volumes, and
+    either has a claim on it or would run on its node (``node_id``).
+    """
     for volume, reason in stopped:
         has_data = task.slot and any((c.service_id, c.slot) == (task.service_id, task.slot) for c in volume.claims)
         if (has_data or node_id == volume.node_id) and _mounts(task, volume):

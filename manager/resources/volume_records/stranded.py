@@ -6,54 +6,59 @@ from pyswarm.common.types import Node, Volume
 from pyswarm.common.types.node import RECOVERED_MESSAGE, RESTORED_MESSAGE
 from pyswarm.manager.consensus.state import View
 
-#: How much later than its host left a node may have been seen. Managers that were not told wait 15 s for it, and
-#: the clocks of two hosts differ.
+#: How long after its host has left a node may still count as seen. Managers that were not told of the leave wait
+#: 15 s for the node, and the clocks of two hosts differ.
 LEAVE_TOLERANCE = timedelta(seconds=30)
 
 
 def is_gone(view: View, node_id: str) -> bool:
-    """Whether the node was removed, or its agent does not report."""
+    """Returns whether the node was removed, or its agent does not report."""
     node = view.nodes.get(node_id)
     return node is None or node.status.is_away
 
 
 def stranded_volumes(view: View) -> list[Volume]:
-    """The volumes on such nodes that hold data, but for those of global services."""
+    """Returns the volumes with data whose node is gone. Volumes that only global services have claimed are left
+    out.
+    """
     held = (v for v in view.volumes.values() if any(c.slot for c in v.claims) or (v.has_data and not v.claims))
     return [volume for volume in held if is_gone(view, volume.node_id)]
 
 
 def is_needed(view: View, volume: Volume) -> bool:
-    """Whether a task should run with the volume's data. Claims outlast removed services and slots."""
+    """Returns whether a slot that has claimed the volume has a wanted task. A claim alone does not show that,
+    because claims outlast removed services and slots.
+    """
     slots = (view.tasks.by_slot(claim.service_id, claim.slot) for claim in volume.claims)
     return any(task.is_wanted for tasks in slots for task in tasks)
 
 
 def hostname_of(view: View, volume: Volume) -> str:
-    """The host name of a volume's node, which may have been removed."""
+    """Returns the host name of a volume's node, also if the node was removed."""
     if volume.removed_node is not None:
         return volume.removed_node.hostname
     return view.nodes.find(volume.node_id).description.hostname
 
 
 def last_seen_at(view: View, volume: Volume) -> datetime:
-    """Until when the node of a stranded volume is known to have run."""
+    """Returns until when the volume's node, which is away or was removed, is known to have run."""
     if volume.removed_node is not None:
         return volume.removed_node.last_seen_at
     return down_since(view, view.nodes.find(volume.node_id))
 
 
 def down_since(view: View, node: Node) -> datetime:
-    """Until when a node that is away is known to have run."""
+    """Returns until when a node that is away is known to have run."""
     if node.status.message in (RESTORED_MESSAGE, RECOVERED_MESSAGE):
-        # Its status has the time of the restore, and its host may have left long before that.
+        # The node's status has the time of the swarm's restore, and its host may have left long before that.
         started = (task.status.running_since for task in view.tasks.by_node(node.id))
         return max(filter(None, started), default=node.created_at)
     return node.status.since or node.updated_at
 
 
 def rejoined_as(view: View, hostname: str, seen_at: datetime) -> Node | None:
-    """The node that has joined under the host name of one that is gone since ``seen_at``. Good for advice only, as
-    a name is no proof."""
+    """Returns a node that is up and has joined under the host name of a node that is gone since ``seen_at``, or
+    None. Use it only for advice, because a name is no proof.
+    """
     newer = (node for node in view.nodes.named(hostname) if node.created_at >= seen_at - LEAVE_TOLERANCE)
     return next((node for node in newer if not node.status.is_away), None)

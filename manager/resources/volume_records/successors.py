@@ -1,8 +1,9 @@
-"""Relates a volume to the removed one whose place it takes, so that a swarm which is restored from before the
-removal recognizes it. Pure.
+"""Relates a new volume to the removed volume whose place it takes, so that a swarm which is restored from before
+the removal recognizes the new volume as its *successor*. Pure.
 
-A ``uid`` is read as a lineage, a generation and a random rest. A successor keeps the lineage and counts on. So all
-that has its ``uid`` says whose successor it is: its volume, its standby and its backups.
+A ``uid`` consists of a lineage, a generation and a random rest. A successor keeps the lineage and has the next
+generation. So everything that carries a ``uid`` (the volume, its standby and its backups) shows whose successor
+the volume is.
 """
 
 from collections.abc import Iterator
@@ -22,18 +23,21 @@ from pyswarm.manager.resources.volume_records.locations import follows_by_name, 
 
 _LINEAGE_CHARS, _GENERATION_CHARS = 12, 4
 _GENERATIONS: int = 36**_GENERATION_CHARS
-#: Above the 0 to which ``continue_as`` resets a record, so that a successor on another node is a later epoch.
+#: The epoch of a new successor. It is above the 0 to which ``continue_as`` resets a record, so that a successor on
+#: another node counts as the newer copy.
 FIRST_EPOCH = 1
 
 
 def successor_uid(uid: str) -> str:
-    """A new one on each call."""
+    """Returns a ``uid`` for the successor of the volume with this ``uid``: the same lineage, the next generation,
+    and a new random rest.
+    """
     generation = base36((_generation(uid) + 1) % _GENERATIONS, _GENERATION_CHARS)
     return _lineage(uid) + generation + new_id()[_LINEAGE_CHARS + _GENERATION_CHARS :]
 
 
 def succeeds(uid: str, earlier: str) -> bool:
-    """Whether ``uid`` is that of a successor of ``earlier``, or of one of its successors."""
+    """Returns whether ``uid`` belongs to a direct or indirect successor of the volume with the uid ``earlier``."""
     if len(uid) != ID_LENGTH or not (uid.isascii() and uid.isalnum()) or _lineage(uid) != _lineage(earlier):
         return False
     return 0 < (_generation(uid) - _generation(earlier)) % _GENERATIONS < _GENERATIONS // 2
@@ -48,18 +52,22 @@ def _generation(uid: str) -> int:
 
 
 def _removed(view: View, name: str) -> list[RemovedVolume]:
-    """Those of that name, the last one first."""
+    """Returns the removed volumes of this name that the swarm remembers, the most recently removed first."""
     return [each for each in reversed(view.cluster.removed_volumes if view.cluster else ()) if each.name == name]
 
 
 def _vacancies(view: View, name: str) -> list[RemovedVolume]:
-    """The removed volumes of that name whose place no volume has taken, the last one first."""
+    """Returns the removed volumes of this name that have no existing successor, the most recently removed
+    first.
+    """
     taken = {_lineage(volume.uid) for volume in view.volumes.named(name)}
     return [each for each in _removed(view, name) if _lineage(each.uid) not in taken]
 
 
 def predecessor_for(view: View, task: Task, name: str) -> RemovedVolume | None:
-    """The removed volume that the task would have used."""
+    """Returns the removed volume of this name that the task would have used if it still existed. None if there is
+    no such volume, or if it has a successor already.
+    """
     if not follows_data(task, view.services.get):
         return None
     found = _vacancies(view, name)
@@ -72,13 +80,19 @@ def _slot(task: Task) -> tuple[str, int]:
 
 
 def as_successor(volume: Volume, removed_uid: str) -> Volume:
-    """The record of a new volume that takes the place of a removed one."""
+    """Returns the record of a new volume with the ``uid`` and epoch that make it the successor of a removed
+    volume.
+    """
     return replace(volume, uid=successor_uid(removed_uid), replication=Replication(epoch=FIRST_EPOCH))
 
 
 def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
-    """The volume that a restore makes under the name of a removed one. With that one's backup it is its next
-    epoch. In a stack, other data makes it its successor."""
+    """Returns the record of a volume that a restore creates, related to a removed volume of the same name if there
+    is one.
+
+    If ``backup`` is from that removed volume, the new volume gets its next epoch. If the data comes from an
+    archive or from a volume of another name, the new volume becomes its successor, but only in a stack.
+    """
     name, removed = volume.spec.name, _vacancies(view, volume.spec.name)
     if backup is None or backup.spec.name != name:
         is_successor = removed and STACK_LABEL in volume.spec.labels
@@ -91,15 +105,22 @@ def as_restored(view: View, volume: Volume, backup: Backup | None) -> Volume:
 
 
 def succeeded_by(view: View, uid: str, name: str) -> Volume | None:
-    """The ``outdated_record``, unless that has a synchronous standby: it says which host may write, so only the
-    reports of DRBD's hosts may reset it."""
+    """Returns the record that the volume with this ``uid`` has superseded (``outdated_record``), or None.
+
+    A record with a synchronous standby is never returned. It says which host may write, so only the reports of
+    DRBD's hosts may reset it.
+    """
     found = outdated_record(view, uid, name)
     return None if found is None or found.is_on_drbd else found
 
 
 def outdated_record(view: View, uid: str, name: str) -> Volume | None:
-    """The volume that a restored swarm still has on record, although the one with that ``uid`` has taken its
-    place. No other record can be outdated like this, so a node cannot change the identity of any other."""
+    """Returns the record that a restored swarm still has of a volume, although a successor with this ``uid`` has
+    taken that volume's place. None if there is no such record, or if the swarm knows the successor.
+
+    Only records from before the swarm's restore are returned, so a node cannot change the identity of any other
+    volume.
+    """
     restored_at = view.cluster.restored_at if view.cluster is not None else None
     if restored_at is None:
         return None
@@ -111,7 +132,9 @@ def outdated_record(view: View, uid: str, name: str) -> Volume | None:
 
 
 def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
-    """The ``uid`` and name of each successor whose backup is the newest copy of a lost volume."""
+    """Yields the ``uid`` and name of each successor that the swarm knows only from a backup, where that backup is
+    newer than all copies of the lost volume on record.
+    """
     for backup in view.backups.values():
         volume = succeeded_by(view, backup.repository.volume_id, backup.spec.name)
         if volume is None or not is_lost(view, volume) or volume.is_superseded(backup.fresh_at):
@@ -121,7 +144,11 @@ def backed_up_successors(view: View) -> Iterator[tuple[str, str]]:
 
 
 def continue_as(uid: str, name: str, tx: Transaction) -> None:
-    """Gives the record that is ``succeeded_by`` a volume that one's identity. Its epoch and its standby are then
-    learnt from the nodes, as those of any volume after a restore of the swarm."""
+    """Gives the record that the volume with this ``uid`` has superseded (``succeeded_by``) that ``uid``, if there
+    is such a record.
+
+    Its epoch and its standby are reset, and then learnt from the nodes, as for any volume after a restore of the
+    swarm.
+    """
     if (volume := succeeded_by(tx.view, uid, name)) is not None:
         tx.update(replace(volume, uid=uid, replication=Replication(), replacement=None))

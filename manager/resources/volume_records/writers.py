@@ -1,4 +1,6 @@
-"""Finds the volumes that one task writes, whose copies are of use only if they show the same moment. Pure."""
+"""Finds the volumes that the same task writes to. Their copies are of use only if they show the same moment.
+Pure.
+"""
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 
@@ -11,7 +13,9 @@ from pyswarm.manager.resources.volume_records.mounts import named_volumes
 
 
 def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
-    """Stands for each slot that writes the volume. A removed service counts, as it may be deployed again."""
+    """Yields a key for each slot that writes to the volume, so that volumes with a common writer can be found. A
+    removed service counts as a writer, because it may be deployed again.
+    """
     for claim in volume.claims:
         service = view.services.get(claim.service_id)
         if service is None or _writes(service, claim.slot, volume):
@@ -19,6 +23,7 @@ def writers_of(view: GroupView, volume: Volume) -> Iterator[Hashable]:
 
 
 def _writes(service: Service, slot: int, volume: Volume) -> bool:
+    """Returns whether the slot's next task would mount the volume writable."""
     task = with_image_volumes([volume], next_task(service, slot, volume.node_id))
     container = task.spec.container_spec
     writable = replace(container, mounts=tuple(mount for mount in container.mounts if not mount.read_only))
@@ -27,7 +32,9 @@ def _writes(service: Service, slot: int, volume: Volume) -> bool:
 
 
 def joined(volumes: Iterable[Volume], keys_of: Callable[[Volume], Iterable[Hashable]]) -> list[list[Volume]]:
-    """Divides volumes into those that share a key, directly or through others. Each list is sorted by name."""
+    """Divides the volumes into lists, so that volumes which share a key of ``keys_of``, directly or through other
+    volumes, are in the same list. Each list is sorted by name.
+    """
     keys = {volume.id: (volume, list(keys_of(volume))) for volume in volumes}
     sharing: dict[Hashable, list[str]] = {}
     for volume_id, (_, own) in keys.items():
