@@ -107,7 +107,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "project-starts-elsewhere",
         "a project's new service goes to the volume of that name",
         "follows_by_name",
-        "    return not 0 < spec.task_template.placement.max_replicas < spec.replicas\n",
+        "    return not needs_several_hosts(spec.replicas, spec.task_template.placement.max_replicas)\n",
         "    return False\n",
         f"{IDENTITY}::test_after_down_a_project_waits_for_the_host_with_its_data",
     ),
