@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 PLAIN_PROJECT = Path(__file__).with_name("plain_project")
 #: Those of ``swarm create``, which backs up every hour.
 SETTINGS = ("--encrypted", "--volume-backup-every=1m")
-LOSS = re.compile(r"(\d+) (second|minute)s? of (\w[\w-]*)")
+LOSS = re.compile(r"(\d+) (second|minute)s? of writes to (\w[\w-]*)")
 COMMAND_TIMEOUT_S = 900.0
 
 

@@ -35,7 +35,7 @@ def plan_lines(plan: Any) -> list[str]:
             f"{name} resolves to {plan['Hostname']} only: add a DNS record for each host, or use a load balancer."
         )
     if plan["NeedsUpgrade"] and plan["Groups"]:
-        others.append("'pyswarm node failover' needs all managers upgraded.")
+        others.append("'pyswarm node failover' works only after all managers are upgraded.")
     return lines + [escaped(line) for line in others] or [f"No service depends on {escaped(plan['Hostname'])}."]
 
 
@@ -49,5 +49,5 @@ def _unused_volumes(group: Any) -> str:
     source = group["Volumes"][0]["Source"]
     how = "without its data, as it is a cache" if source == "cache" else f"from a {source}"
     if any(volume.get("IsMixed") for volume in group["Volumes"]):
-        how += " of another moment than the volumes that it was used with"
+        how += " that is not from the same moment as the volumes that it was used with"
     return f"Volume {names}, which no service mounts, moves to {group['Hostname']} {how}."

@@ -26,11 +26,11 @@ def conflict_problems(view: View, refused: Mapping[str, Sequence[RefusedHost]]) 
             name=name,
             title=f"Another host claims to be node {name}",
             cause=(
-                f"The host at {node.status.addr} has the node. The same identity, as after cloning a disk, was "
-                f"refused to {others}."
+                f"The host at {node.status.addr} is connected as this node. The swarm has refused {others}, "
+                "which presented the same identity, as happens after cloning a disk."
             ),
             remedy=(
-                "Run 'pyswarm swarm leave' on the refused host, which changes only that host. If it is the "
-                "original, 'pyswarm info' there says how to give it the node back."
+                "Run 'pyswarm swarm leave' on the refused host, which changes only that host. If the refused host "
+                "is the original, 'pyswarm info' there says how to give it the node back."
             ),
         )

@@ -138,8 +138,8 @@ def _damage_cause(view: View, bad: Sequence[Backup], good: Sequence[Backup]) -> 
     repository = bad[-1].repository
     holder = view.nodes.get(repository.node_id)
     where = f"on {holder.display_name}" if holder is not None else f"in {repository.store or 'a lost store'}"
-    left = f"The newest good one is {good[-1].original_id[:12]}." if good else "No good one is left."
-    return f"Backups {where} do not count: {found}. {left}"
+    left = f"The newest good backup is {good[-1].original_id[:12]}." if good else "No good backup is left."
+    return f"Some backups {where} cannot be relied on: {found}. {left}"
 
 
 def _damage_remedy(
@@ -154,14 +154,15 @@ def _damage_remedy(
     intact_ids = {backup.original_id for backup in good}
     if any(backup.original_id in intact_ids for backup in bad):
         remedies.append(
-            "Check the store's disk. Backups that another host has are copied again where there is room."
+            "Check the store's disk. If another host has a good copy of a backup, the swarm copies it again to a "
+            "host with room."
         )
     if backup_command:
-        remedies.append("Make a new backup, which shares no data with them.")
+        remedies.append("Make a new backup, which will share no data with the affected backups.")
         commands.append(backup_command)
     intact_ids |= {backup.original_id for backup in bad if backup.may_be_intact}
     lost_ids = dict.fromkeys(backup.original_id[:12] for backup in bad if backup.original_id not in intact_ids)
     if lost_ids:
         remedies.append("Check the store's disk, and remove the backups that are damaged or missing.")
         commands.append(command_line("pyswarm backup rm", *lost_ids))
-    return " ".join(remedies) or "Wait for their verification.", tuple(commands)
+    return " ".join(remedies) or "Wait until the backups have been verified.", tuple(commands)

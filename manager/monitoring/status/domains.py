@@ -70,13 +70,11 @@ def _remedy(service: Service, finding: ObservedFault) -> tuple[str, tuple[str, .
     logs = command_line("pyswarm service logs", option("--tail", "50"), service.spec.name)
     if finding.fault is Fault.NOT_LISTENING:
         restart = command_line("pyswarm service update", option("--force"), service.spec.name)
-        return "Read its log, and restart it. With a health check, the swarm restarts it by itself.", (
-            logs,
-            restart,
-        )
+        remedy = "Read the service's log, and restart it. With a health check, the swarm restarts it by itself."
+        return remedy, (logs, restart)
     if finding.fault is Fault.SERVER_ERRORS:
         label = f"{DOMAIN_ERRORS_LABEL}=ignore"
-        return f"Read its log. If the errors are intended, give the service the label {label}.", (logs,)
+        return f"Read the service's log. If the errors are intended, give the service the label {label}.", (logs,)
     return sentence(finding.problem.hint), ()
 
 

@@ -56,7 +56,8 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
         return Explanation(
             "fails its health check",
             f"The health check failed on {host}, so the task was stopped.",
-            "Fix what the check tests, or the check. If it starts slowly, raise --health-start-period.",
+            "Fix the application or its health check. If the application starts slowly, "
+            "raise --health-start-period.",
             (logs,),
             f"The check printed: {printed[1].strip()}" if printed else "",
             is_in_application=True,
@@ -70,7 +71,7 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
     if status.was_interrupted:
         cause = f"The container was stopped on {host}: {status.message.removeprefix(status.INTERRUPTED)}."
         return Explanation(
-            "was interrupted", cause, "Wait for its replacement, and find out who stops it.", (tasks,)
+            "was interrupted", cause, "Wait for the new task, and find out who stopped the container.", (tasks,)
         )
     if status.state is TaskState.COMPLETE:
         return Explanation(
@@ -98,12 +99,12 @@ def explain_failure(service: Service, task: Task, host: str, *, is_repeated: boo
 def _out_of_memory(name: str, task: Task, host: str) -> Explanation:
     limit_bytes = task.spec.resources.limits.memory_bytes
     if limit_bytes:
-        cause = f"The kernel killed it on {host} at its memory limit of {human_bytes(limit_bytes)}."
+        cause = f"The kernel killed the task on {host} at its memory limit of {human_bytes(limit_bytes)}."
         remedy = "Raise the limit, or make the application use less."
         memory = option("--limit-memory", f"{2 * limit_bytes // _MIB}M")
     else:
-        cause = f"The kernel killed it, as node {host} had no memory left."
-        remedy = "Reserve the memory that it needs, so that it gets a node with enough."
+        cause = f"The kernel killed the task, as node {host} had no memory left."
+        remedy = "Reserve the memory that the service needs, so that it is placed on a node with enough."
         memory = option("--reserve-memory", "SIZE")
     return Explanation(
         "runs out of memory", cause, remedy, (command_line("pyswarm service update", memory, name),)

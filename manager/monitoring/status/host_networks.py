@@ -91,8 +91,8 @@ def _diversion_problem(node: Node, device: str) -> Problem:
         name=name,
         title=f"A route of {name} takes the packets for the swarm's tunnel",
         cause=f"Probes through the tunnel fail, and {name} sends the packets for other hosts through "
-        f"{one_line(device, _MAX_DEVICE_CHARS)}, as a VPN's default route has it do.",
-        remedy=f"Let the VPN leave the addresses of the other hosts alone, or run {rule} on {name}, now and at "
+        f"{one_line(device, _MAX_DEVICE_CHARS)}, probably because of a VPN's default route.",
+        remedy=f"Exclude the addresses of the other hosts from the VPN, or run {rule} on {name}, now and at "
         "each boot. Then check again.",
         commands=(command_line("pyswarm network check"),),
     )
@@ -117,7 +117,9 @@ def _shared_addr(holder: Node, owner: Node) -> tuple[set[str], Problem]:
         remedy = "Give one of them another address."
         return {holder.id, owner.id}, _addr_problem(owner, title, f"Both use {addr}", remedy)
     cause = f"An interface of {name} has {addr}, the address of {owner.display_name}"
-    return {owner.id}, _addr_problem(owner, title, cause, f"Remove it from {name}; 'ip addr' there shows it.")
+    return {owner.id}, _addr_problem(
+        owner, title, cause, f"Remove the address from {name}; 'ip addr' there shows it."
+    )
 
 
 def _addr_problem(node: Node, title: str, cause: str, remedy: str) -> Problem:

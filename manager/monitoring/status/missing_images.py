@@ -47,8 +47,8 @@ def _problem(service: Service) -> Problem:
             "Run 'pyswarm compose up' in the project's directory to build it.",
         )
     else:
-        effect = "A new task gets what a registry or its host has under that name, or fails"
-        remedy = "Build, load or pull it on a manager, and update the service."
+        effect = "A new task uses any image of that name that a registry or its host has, or fails"
+        remedy = "Build, load or pull the image on a manager, and update the service."
     return Problem(
         id=f"service/{service.id}/image",
         severity=Severity.ERROR if is_build and is_active else Severity.WARNING,

@@ -49,7 +49,11 @@ def _reworded_for_path(view: View, volume: Volume, problem: Problem) -> Problem:
 
 def _problem(view: View, volume: Volume) -> Problem:
     name, hostname, removal = volume.spec.name, hostname_of(view, volume), removal_command(view, volume)
-    remedy, command = "It has no standby or backup within reach. Put it back on its host, or start empty.", removal
+    remedy = (
+        "The volume has no standby or backup within reach. "
+        "Put it back on its host, or run the command below to start empty."
+    )
+    command = removal
     if ways := recoveries(view, volume):
         (first, command), *others = ways
         rest = [
@@ -65,7 +69,7 @@ def _problem(view: View, volume: Volume) -> Problem:
         kind="volume",
         name=on_host(hostname, name),
         title=f"Volume {name} is {'missing' if volume.is_missing else 'outdated'} on {hostname}",
-        cause=f"{_cause(view, volume)} Tasks that kept data in it wait, rather than start without that.",
+        cause=f"{_cause(view, volume)} Tasks that kept data in it wait, rather than start without their data.",
         remedy=remedy,
         commands=(command,),
     )
@@ -73,10 +77,14 @@ def _problem(view: View, volume: Volume) -> Problem:
 
 def _cause(view: View, volume: Volume) -> str:
     if _newer_node(view, volume) is not None:
-        return "It has moved or failed over since the swarm's record of it, as after 'swarm restore'."
+        return (
+            "The volume has moved or failed over without this swarm's knowledge, as happens after 'swarm restore'."
+        )
     if any(node_id != volume.node_id for node_id in volume.found_on):
         return "It was deleted on its host, or moved after the backup from which the swarm was restored."
-    return f"It was deleted on its host{', where somebody has made a new one' if volume.found_on else ''}."
+    if volume.found_on:
+        return "It was deleted on its host, where somebody has made a new volume of that name."
+    return "It was deleted on its host."
 
 
 def _newer_node(view: View, volume: Volume) -> Node | None:

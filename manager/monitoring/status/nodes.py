@@ -51,7 +51,7 @@ def leader_problem(
     severity, title, cause = Severity.ERROR, "The swarm has no leader", sentence(no_leader.cause)
     remedy = (
         "Wait a few seconds for an election. If this lasts, run 'pyswarm doctor' on each manager: "
-        "one whose disk is full cannot vote."
+        "a manager whose disk is full cannot vote."
     )
     last_resort = ""
     if no_leader.is_elected:
@@ -72,12 +72,14 @@ def leader_problem(
             subject = "Managers" if len(own) > 1 else "Manager"
             title = f"{subject} {abridged(own, MAX_NAMED)} cannot reach the other managers"
             consequence = " Tasks keep running. If the others are down, nothing can be changed or restarted."
-            remedy += " If 'pyswarm status' there shows a leader, only this side is cut off."
-            condition = "they are gone for good, and not just cut off"
+            remedy += " If 'pyswarm status' on those hosts shows a leader, only this side is cut off."
+            condition = "the other managers are gone for good, and not just cut off"
         cause += consequence
         if autolock:
             remedy += " Run 'pyswarm swarm unlock' on each manager that has restarted."
-        last_resort = f"Only if {condition}, run this on one of the remaining managers to make it the only one."
+        last_resort = (
+            f"Only if {condition}, run this on one of the remaining managers to make it the only manager."
+        )
     return Problem(
         id=LEADER_PROBLEM_ID,
         severity=severity,
@@ -135,12 +137,12 @@ def outage(view: View, node: Node, stranded: Sequence[Volume], plan: HostLossPla
         cause, remedy = "It has left the swarm.", "Join the host again."
     cause = cause or sentence(status.message)
     advice, commands = _advice_if_gone(view, ref, stranded, plan, is_manager=is_manager)
-    since, last_resort = down_since(view, node), f"Only if it is gone for good, {advice}."
+    since, last_resort = down_since(view, node), f"Only if the host is gone for good, {advice}."
     if rejoined_as(view, name, since) is not None:
         cause += " Its host has joined again as a new node."
         remedy, last_resort = "Remove the old node.", ""
         if stranded:
-            remedy = "If the host still has the data, 'pyswarm service why' shows how to adopt it."
+            remedy = "If the host still has the data, 'pyswarm service why' shows how to use that data."
             last_resort = f"Only if the old node's data is gone for good, {advice}."
     if stranded:
         cause += f" Volumes on it: {abridged(sorted(volume.spec.name for volume in stranded), MAX_NAMED)}."
@@ -169,14 +171,14 @@ def _advice_if_gone(
     if advice is not None and advice.commands:
         return advice
     demote = (command_line("pyswarm node demote", ref),) if is_manager else ()
-    text = "remove it; its data has no backup elsewhere" if stranded else "remove it"
+    text = "remove the node; its data has no backup elsewhere" if stranded else "remove the node"
     if backups := redundancy.only_on(view, view.nodes.find(ref).id):
-        text += f"; only it has {records.summary(backups)}"
+        text += f"; it has the only copy of {records.summary(backups)}"
     removal = command_line("pyswarm node rm --force" if stranded or backups else "pyswarm node rm", ref)
     # Services wait for their volumes also after the node is removed.
     needed = [removal_command(view, volume) for volume in stranded if is_needed(view, volume)][:MAX_NAMED]
     if needed:
-        text = "give up its volumes, so that tasks start empty, and " + text
+        text = "give up its volumes, so that tasks start with empty ones, and " + text
     if advice is not None:
         text += f"; {advice.text}"
     return Advice(text, (*needed, *demote, removal))
@@ -207,7 +209,7 @@ def node_warnings(node: Node, usage: NodeUsage | None, *, is_unreachable: bool) 
         cause = f"The leader has no connection to its manager at {node.manager_status.addr}."
         found.append(("role", f"Manager {name} is unreachable", cause, doctor))
     if is_rebooting(node):
-        cause = "Until that has finished, it gets no DNS records, and may be drained."
+        cause = "Until the reboot has finished, the node gets no DNS records, and may stay drained."
         remedy = f"If {quoted_command('pyswarm node reboot', name)} no longer runs, run it again."
         found.append(("reboot", f"Node {name} is being rebooted", cause, remedy))
     if description.proxy_error:
@@ -236,7 +238,7 @@ def clock_problems(view: View, offsets_s: Mapping[str, float]) -> Iterator[Probl
                 node,
                 "/clock",
                 f"The clock of node {name} differs from the others",
-                f"It is {_rounded_duration(abs(ahead_s))} {way} theirs. "
+                f"It is {_rounded_duration(abs(ahead_s))} {way} the other nodes' clocks. "
                 "Schedules and certificates depend on the clocks.",
                 "Compare 'date -u' on the hosts, and run 'timedatectl set-ntp true' where it is wrong.",
                 severity=Severity.WARNING,
@@ -257,7 +259,7 @@ def _lack_of_space(node: Node, usage: NodeUsage | None) -> str:
             return f"It has {left} left. On a full disk, tasks cannot start, and a manager cannot vote."
         if lacks_inodes(usage.free_inodes, usage.inodes):
             left = f"{usage.free_inodes} of {usage.inodes}"
-            return f"It has {left} inodes left ('df -i'). Without any, no file can be made, so tasks cannot start."
+            return f"It has {left} inodes left ('df -i'). Without inodes, tasks cannot create files or start."
     space = node.description.volume_space
     has_none = space is not None and space.sizes and not space.free_bytes
     return "It has no space for new volumes or backups." if has_none else ""

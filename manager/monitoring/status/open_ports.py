@@ -39,7 +39,7 @@ def ignored_label(service: Service) -> Explanation | None:
         return None
     return Explanation(
         "publishes its ports to everybody",
-        f"An earlier release has stored {PORTS_ALLOW_LABEL} without applying it.",
-        "Once all nodes are upgraded, any update applies the label.",
+        f"An earlier release of pyswarm has stored the label {PORTS_ALLOW_LABEL} without applying it.",
+        "Once all nodes are upgraded, any update of the service applies the label.",
         (command_line("pyswarm service update", service.spec.name),),
     )

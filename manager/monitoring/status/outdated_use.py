@@ -49,6 +49,6 @@ def _problem(node: Node, name: str, containers: Sequence[str]) -> Problem:
         kind="volume",
         name=on_host(hostname, name),
         title=f"{users} an outdated copy of {name} on {hostname}",
-        cause="The data has continued on another host. No task starts on this copy, and nothing backs it up.",
+        cause="The current data is on another host. No task starts on this copy, and nothing backs it up.",
         remedy=remedy,
     )

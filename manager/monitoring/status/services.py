@@ -174,7 +174,8 @@ def _explain(
         return Explanation(
             "is still running when its next run is due",
             f"Task {task.name} has not ended, and no other run begins until it has.",
-            "See what it does. If it hangs, stop it and begin a new run. If not, give the schedule more time.",
+            "Read the job's log. If the task hangs, the second command stops it and begins a new run. "
+            "Otherwise, leave more time between the runs.",
             (
                 command_line("pyswarm service logs --tail 50", name),
                 command_line("pyswarm service update --force", name),
@@ -185,7 +186,7 @@ def _explain(
         return Explanation("waits for another service", cause, "Start or repair that service.", (why,))
     found = why_slot(service, [task], view.nodes.get, now)
     cause = f"Task {task.name} is still {found.what if found is not None else task.status.state.value}."
-    remedy = "Check whether its image arrives, and whether its health check passes."
+    remedy = "Check whether its image is still being downloaded, and whether its health check passes."
     detail = found.text if found is not None and found.text not in cause else ""
     return Explanation("is slow to start", cause, remedy, (why,), detail)
 

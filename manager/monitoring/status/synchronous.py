@@ -15,7 +15,7 @@ from pyswarm.manager.resources.volume_records.stranded import hostname_of, is_go
 from pyswarm.manager.volume_data.roles.nodes import standby_id
 from pyswarm.manager.volume_data.synchronous.hosts import failover_obstacle, takes_quorum
 
-_ALONE = "Its writes go on, but are on one host only, and it cannot fail over."
+_ALONE = "The volume still takes writes, but stores them on one host only, and cannot fail over."
 #: Why a volume whose host is lost does not fail over.
 _NO_FAILOVER = {
     Condition.STANDBY_OUTDATED: "its standby may lack acknowledged writes",
@@ -96,7 +96,10 @@ def _waiting_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding
     if condition is Condition.FAILING_OVER:
         return _Finding(f"is failing over to {standby}", "Its standby has every write.", "Wait a few seconds.")
     if condition is Condition.PRIMARY_CONNECTED:
-        cause = f"The managers do not hear {primary}, but its standby does, so its tasks may still be running."
+        cause = (
+            f"The managers get no heartbeats from {primary}, but the standby is still connected to it, "
+            "so tasks may still be running there."
+        )
         return _Finding("does not fail over", cause, f"Start pyswarmd on {primary}, or shut that host down.")
     if condition is Condition.PRIMARY_ERROR:
         remedy = f"Run 'pyswarm doctor' on {primary}, and see 'journalctl -u pyswarmd' there."
@@ -111,7 +114,7 @@ def _waiting_finding(view: View, volume: Volume, status: SyncStatus) -> _Finding
             view, volume, f"Its host or its disk is lost, and {why}.", f"Bring {hosts} back."
         )
     if condition is Condition.PRIMARY_RESTARTED:
-        cause = f"Its host has restarted, and only {standby} can tell whether it has the last write."
+        cause = f"Its host has restarted, and only the standby on {standby} can tell whether writes are missing."
         return _needs_user_finding(
             view, volume, cause, f"Bring {standby} back, and let the two hosts reach each other."
         )
@@ -128,7 +131,7 @@ def _needs_user_finding(view: View, volume: Volume, cause: str, remedy: str) -> 
     """
     last_resort, commands = "", tuple[str, ...]()
     if is_gone(view, volume.node_id):
-        last_resort = "If that is impossible, see with which copy it can continue."
+        last_resort = "If that is impossible, see from which copy the volume can continue."
         commands = (command_line("pyswarm node failover --dry-run", view.nodes.ref_of(volume.node_id)),)
     elif standby_id(volume):
         last_resort = "Only if that is impossible, continue with the copy that is left, which may lack writes."
@@ -142,18 +145,18 @@ def _degraded_finding(view: View, volume: Volume, status: SyncStatus) -> _Findin
     """
     standby, condition = view.nodes.display_name(standby_id(volume)), status.condition
     inspect = (command_line("pyswarm volume inspect", volume_ref(view, volume)),)
-    what, replaced = "has no current standby", "After 5 minutes, another node gets a copy."
+    what, replaced = "has no current standby", "After 5 minutes, the swarm makes a new standby on another node."
     if condition is Condition.RESYNCHRONIZING:
         cause = f"The copy on {standby} lacks {human_bytes(status.out_of_sync_bytes)}. {_ALONE}"
-        return _Finding("is being resynchronized", cause, "Wait until it is complete.", inspect)
+        return _Finding("is being resynchronized", cause, "Wait until the copy is complete.", inspect)
     if condition is Condition.NO_HOST:
-        cause = f"No node can have it ({status.detail}). {_ALONE}"
+        cause = f"No node can hold the standby ({status.detail}). {_ALONE}"
         return _Finding(what, cause, "Repair one of these nodes, or add one.", (command_line("pyswarm node ls"),))
     if condition is Condition.STANDBY_ERROR:
         cause = f"Node {standby} says: {status.detail}. {_ALONE}"
         return _Finding(what, cause, f"Run 'pyswarm doctor' on {standby}. {replaced}", inspect)
     if condition is Condition.DEGRADED and is_gone(view, standby_id(volume)):
-        return _Finding(what, f"Node {standby} is down. {_ALONE}", f"Bring it back. {replaced}", inspect)
+        return _Finding(what, f"Node {standby} is down. {_ALONE}", f"Bring {standby} back. {replaced}", inspect)
     if condition is Condition.DEGRADED:
         error = f" ({status.detail})" if status.detail else ""
         remedy = "If this lasts, run 'pyswarm doctor' on both hosts, and open WireGuard's UDP port between them."
@@ -180,7 +183,7 @@ def _effects_without_quorum(volume: Volume) -> tuple[tuple[str, str], ...]:
     """Returns the IDs of the volume's two nodes, each with a phrase for what its loss does to the volume while the
     managers have no quorum.
     """
-    return (volume.node_id, "it does not fail over"), (standby_id(volume), "its writes wait")
+    return (volume.node_id, "the volume does not fail over"), (standby_id(volume), "writes to the volume hang")
 
 
 def _at_risk_finding(view: View, group: Group) -> _Finding | None:
@@ -205,7 +208,7 @@ def _at_risk_finding(view: View, group: Group) -> _Finding | None:
             return _Finding(
                 "needs three managers",
                 cause,
-                "Promote or add nodes until there are three.",
+                "Promote or add nodes until there are three managers.",
                 _promote_commands(view),
             )
     return None

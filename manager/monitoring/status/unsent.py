@@ -61,8 +61,10 @@ def _problem(view: View, node: Node, unsent: UnsentSet, waiting: Sequence[Unsent
             f"{subject} {abridged(names, MAX_NAMED)} on {node.display_name} {verb} writes that "
             f"{abridged(sorted(continued), MAX_NAMED)} may lack"
         ),
-        cause="A failover has continued on another host from an older copy. Nothing merges the two.",
-        remedy=f"{way_back} Once you no longer need that data, {_removal_advice(view, node, waiting)}.",
+        cause="After a failover, the service has continued on another host from an older copy of the data. "
+        "Any later writes are only on this host, and nothing merges them into the present data.",
+        remedy=f"{way_back} Once you no longer need the data on {node.display_name}, "
+        f"{_removal_advice(view, node, waiting)}.",
         commands=commands,
     )
 
@@ -76,12 +78,14 @@ def _restore_advice(
     if not obstacle and any(copy in waiting for copy in latest):
         refs = [on_host(host, copy.source.spec.name) for copy in latest]
         restore = command_line("pyswarm volume restore-unsent", *refs)
-        return "The command below goes back to that data, and keeps the present data.", (restore,)
+        advice = f"The command below switches back to the data on {node.display_name}, and keeps the present data."
+        return advice, (restore,)
     refs = [on_host(host, copy.source.spec.name) for copy in waiting]
     backups = tuple(command_line("pyswarm volume backup", ref) for ref in refs[:MAX_NAMED])
     if obstacle:
-        return f"It cannot return as a whole, as {obstacle}. You can download files from a backup of it.", backups
-    return "The copies are from several failovers. You can download files from their backups.", backups
+        advice = f"The data cannot be restored as a whole, as {obstacle}. You can back it up and download files."
+        return advice, backups
+    return "The copies are from several failovers. You can back them up and download files.", backups
 
 
 def _removal_advice(view: View, node: Node, copies: Sequence[UnsentCopy]) -> str:

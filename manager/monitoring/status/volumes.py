@@ -23,7 +23,9 @@ from pyswarm.manager.volume_data.standby.decisions import is_late
 #: A volume counts as full from this share of its size, as file systems refuse writes before the last byte is used.
 FULL_RATIO = 0.95
 _MIB, _GIB = 1 << 20, 1 << 30
-_SIZE_REMEDY = "Give it a size, which restarts its tasks once. It is then backed up from snapshots, with no pause."
+_SIZE_REMEDY = (
+    "Give the volume a size, which restarts its tasks once. It is then backed up from snapshots, with no pause."
+)
 
 
 def nearly_full(view: View) -> Iterator[tuple[Node, Volume]]:
@@ -154,7 +156,7 @@ def _obstacle_problem(view: View, node: Node, volume: Volume, found: Protection)
     elif volume.unprotected is Obstacle.BUSY and not volume.settings.size_bytes:
         remedy, commands = _SIZE_REMEDY, (_size_command(ref, volume),)
     else:
-        remedy = "Give it a schedule of its own, which has no such limit."
+        remedy = "Give the volume a backup schedule of its own, which has no such limit."
         commands = (command_line("pyswarm volume update", ref, option("--backup-every", "1d"), *pause),)
     what = "is not backed up" if "standby" in found.copies else "is unprotected"
     return _schedule_problem(node, volume, what, sentence(found.problem), remedy, commands)
@@ -166,12 +168,12 @@ def _daily_problem(view: View, node: Node, volume: Volume) -> Problem:
     """
     ref = on_host(view.nodes.ref_of(node.id), volume.spec.name)
     cause = (
-        f"A copy needs a longer pause than {defaults.SHORT_PAUSE_S:g} s, "
-        f"so its tasks are paused once a day for up to {defaults.LONG_PAUSE_S:g} s."
+        f"A backup has to pause the volume's tasks for more than {defaults.SHORT_PAUSE_S:g} s, "
+        f"so they are paused only once a day, for up to {defaults.LONG_PAUSE_S:g} s."
     )
     remedy, commands = _SIZE_REMEDY, (_size_command(ref, volume),)
     if volume.settings.size_bytes:
-        remedy = "To accept such pauses more often, give it a schedule of its own."
+        remedy = "To accept such pauses more often, give the volume a backup schedule of its own."
         schedule = option("--backup-every", "6h"), option("--backup-max-pause", "30s")
         commands = (command_line("pyswarm volume update", ref, *schedule),)
     return _schedule_problem(node, volume, "is backed up only once a day", cause, remedy, commands)
@@ -219,8 +221,11 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
     if not (volume.settings.has_asynchronous_standby and is_failing):
         return None
     is_lost = bool(state.standby_node_id) and is_gone(view, state.standby_node_id)
-    cause = state.error or ("its node is down" if is_lost else "a round is still sending the changes")
-    title, risk = f"The standby of volume {name} is out of date", "A failover would lose the writes since then."
+    cause = state.error or ("the standby's node is down" if is_lost else "the changes are still being sent")
+    title, risk = (
+        f"The standby of volume {name} is out of date",
+        "A failover would lose all writes since the standby was last updated.",
+    )
     if state.copied_at is None:
         title, risk = f"Volume {name} has no standby", "A failover is not possible."
     return Problem(
@@ -230,7 +235,7 @@ def _standby_problem(view: View, node: Node, volume: Volume, now: datetime) -> P
         name=on_host(node.display_name, name),
         title=title,
         since=state.copied_at,
-        cause=f"The copy was not made: {cause}. {risk}",
+        cause=f"The volume was not copied to a standby: {cause}. {risk}",
         remedy="Make sure that another node is up, meets the service's constraints, and has space for the copy.",
         commands=(command_line("pyswarm volume inspect", on_host(view.nodes.ref_of(node.id), name)),),
     )

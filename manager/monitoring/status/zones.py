@@ -25,7 +25,7 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 kind="domain",
                 name=zone.name,
                 title=f"The DNS records of {zone.name} are not updated after a restore",
-                cause="They still name the hosts of the original swarm, which may be running.",
+                cause="The records still point to the hosts of the original swarm, which may be running.",
                 remedy="If this swarm replaces the original one, add the zone again.",
                 commands=(command_line("pyswarm domain zone add", zone.name, *options),),
             )
@@ -37,10 +37,10 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 kind="domain",
                 name=zone.name,
                 title=f"The DNS records of {zone.name} cannot be updated",
-                cause="New names get no records, and a dead host keeps them.",
+                cause="New domains get no records, and records that point to a dead host are not removed.",
                 detail=zone.error,
                 remedy="Check that the managers reach the provider, and that the credentials may change the zone. "
-                f"{replace_secret} replaces them. The swarm tries again every minute.",
+                f"{replace_secret} replaces the credentials. The swarm tries again every minute.",
             )
         elif zone.failures:
             yield Problem(
@@ -49,7 +49,7 @@ def zone_problems(view: View) -> Iterator[Problem]:
                 kind="domain",
                 name=zone.name,
                 title=f"The DNS records of {abridged(sorted(zone.failures), MAX_NAMED)} cannot be updated",
-                cause="The provider has not made the change, so records may be missing or name a dead host. "
+                cause="The provider has not made the change, so records may be missing or point to a dead host. "
                 f"Other names in {zone.name} are not affected.",
                 detail=failure_summary(zone),
                 remedy="Check at your DNS provider that the credentials may change these records, and that the "

@@ -276,8 +276,8 @@ class GroupPlanner:
         ref = volume_ref(view, volume)
         label = _cache_label(name, group)
         discard = (
-            f"discard its data with {quoted_command('pyswarm volume update --cache true', ref)} (the label "
-            f"{label})"
+            f"discard the volume's data with {quoted_command('pyswarm volume update --cache true', ref)} "
+            f"(in a Compose file, with the label {label})"
         )
         if is_gone(view, volume.node_id):
             empty = (
@@ -291,7 +291,7 @@ class GroupPlanner:
                 cause=cause,
                 remedy="add a host with 'pyswarm node add', or a store with 'pyswarm backup store add'",
             )
-        remedy = f"make one with {quoted_command('pyswarm volume backup', ref)}"
+        remedy = f"make a backup with {quoted_command('pyswarm volume backup', ref)}"
         if (
             is_path(name)
             and volume.unprotected is Obstacle.TOO_LARGE
@@ -337,7 +337,7 @@ class GroupPlanner:
             return next((refusal for refusal in refusals if refusal.is_unknown), refusals[0])
         if required:
             return LossObstacle(
-                cause=f"its group's other data is on {self._view.nodes.display_name(min(required))}",
+                cause=f"the volumes that it is used with are on {self._view.nodes.display_name(min(required))}",
                 remedy="choose that node",
             )
         return LossObstacle(cause="there is no other host", remedy="add one with 'pyswarm node add'")
@@ -398,7 +398,7 @@ class GroupPlanner:
                 name = volume.spec.name
                 return LossObstacle(
                     cause=f"{hostname} still has outdated data in volume {name}",
-                    remedy=f"wait until that is renamed to {name}-unsent, or add a node",
+                    remedy=f"wait until the swarm has renamed that data to {name}-unsent, or add a node",
                 )
             if volume.is_on_drbd and volume.replication.any_standby_id == node.id != self._standby_node_id(volume):
                 cause = f"{hostname} has a standby of volume {volume.spec.name} that cannot be used"
@@ -406,7 +406,7 @@ class GroupPlanner:
             if self._is_taken(node, volume) or self._has_stray(node, volume):
                 return self._name_in_use(node, volume.spec.name)
             if self._standby_node_id(volume) and (cause := why_left_behind(self._view, volume)):
-                return LossObstacle(cause=cause, remedy="remove its mount")
+                return LossObstacle(cause=cause, remedy="remove that service's mount of the volume")
         return self._lack_of_space(node, waiting) or (self._check(group, node) if self._check else None)
 
     def _path_refusal(self, node: Node, volume: Volume, waiting: Sequence[Volume]) -> LossObstacle | None:
@@ -465,7 +465,7 @@ class GroupPlanner:
         ref = volume_ref(self._view, Volume(id="", spec=VolumeSpec(name=name), node_id=node.id))
         return LossObstacle(
             cause=f"{hostname} has an unused volume {name} already",
-            remedy=f"save that with {quoted_command('pyswarm volume backup', ref)} and remove it with "
+            remedy=f"save that volume with {quoted_command('pyswarm volume backup', ref)} and remove it with "
             f"{quoted_command('pyswarm volume rm', ref)}",
         )
 
@@ -491,7 +491,7 @@ class GroupPlanner:
         if new.total() > space.free_bytes:
             return LossObstacle(
                 cause=f"{hostname} has too little disk space for its volumes",
-                remedy="free some, or add a host with 'pyswarm node add'",
+                remedy="free some space, or add a host with 'pyswarm node add'",
             )
         return None
 

@@ -216,9 +216,9 @@ class LossPlanner:
         if self._lost_id not in managers.keys() - away or left > len(managers) // 2:
             return None
         cause = (
-            "it is the only manager"
+            "this host is the only manager"
             if len(managers) == 1
-            else f"{left} of {len(managers)} managers are no majority"
+            else f"the remaining {left} of {len(managers)} managers would not be a majority"
         )
         if away:
             return LossObstacle(
@@ -233,7 +233,8 @@ class LossPlanner:
         )
         if len(workers) < needed:
             return LossObstacle(
-                cause=cause, remedy="three managers survive the loss of one: add hosts with 'pyswarm node add'"
+                cause=cause,
+                remedy="add hosts with 'pyswarm node add', as it takes three managers to survive the loss of one",
             )
         return LossObstacle(cause=cause, remedy=f"run {quoted_command('pyswarm node promote', *workers[:needed])}")
 
@@ -370,10 +371,11 @@ class LossPlanner:
             return LossObstacle(cause="no other host has the platform of its image", remedy=remedy)
         if HOST_LABEL in service.spec.labels:
             paths = abridged([mount.source for mount in unrecorded_binds(service)] or ["a path or tmpfs"])
-            cause = f"'pyswarm compose up' keeps it on this host for {paths}"
+            cause = f"'pyswarm compose up' keeps it on this host, as it mounts {paths}"
             return LossObstacle(cause=cause, remedy=inclusion(service) or "use a named volume instead")
         return LossObstacle(
-            cause="no other host meets its constraints", remedy="change them, or label another host"
+            cause="no other host meets its constraints",
+            remedy="change the constraints, or label another host to meet them",
         )
 
     def _why_unfit(self, service: Service, node_id: str) -> LossObstacle | None:

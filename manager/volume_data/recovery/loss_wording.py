@@ -28,8 +28,9 @@ _OTHER_STACK = LossObstacle(cause="it shares a volume with another stack", remed
 
 
 class Advice(NamedTuple):
-    """The advice for a host that is down and gone for good: a phrase, and the commands that it refers to.
+    """The advice for a host that is down and gone for good: a text, and the commands that it refers to.
 
+    The text continues a sentence, may add further sentences, and has no final full stop.
     ``advice_for`` gives no ``commands`` if no copy can replace the host's data.
     """
 
@@ -38,10 +39,10 @@ class Advice(NamedTuple):
 
     @property
     def sentence(self) -> str:
-        """The advice as a sentence that includes its commands, without a final full stop."""
+        """The whole advice with its commands, without a final full stop."""
         if not self.commands:
             return f"Without it, {self.text}"
-        return f"Only if it is gone for good, {self.text}: run {', '.join(map(in_quotes, self.commands))}"
+        return f"Only if the host is gone for good, run {', '.join(map(in_quotes, self.commands))} to {self.text}"
 
 
 def visible_part(plan: HostLossPlan, view: View) -> HostLossPlan:
@@ -93,7 +94,7 @@ def _service_text(plan: HostLossPlan, service: ServicePlan) -> str:
         text += _data_phrase([volume for group in groups for volume in group.volumes])
     elif problem is None and service.volumes:
         what = "is stopped; its data moves to" if service.is_idle else "continues on"
-        text = f"{what} {hosts} by itself, with every write"
+        text = f"{what} {hosts} by itself, and loses no writes"
     elif problem is None:
         text = f"continues on {hosts} by itself"
     else:
@@ -109,7 +110,7 @@ def _data_phrase(volumes: Sequence[VolumePlan]) -> str:
     if copied := [volume for volume in volumes if not volume.is_cache]:
         sources = " and ".join(f"a {source}" for source in sorted({volume.source for volume in copied}))
         losses = abridged([_lost_writes(volume) for volume in copied if not volume.is_current], _MAX_NAMED)
-        text += f" from {sources}, {f'and loses up to {losses}' if losses else 'with every write'}"
+        text += f" from {sources}, and loses {f'up to {losses}' if losses else 'no writes'}"
     if caches := _cache_names(volumes):
         text += f"{';' if copied else ', and'} starts with an empty {caches}"
     return text
@@ -131,7 +132,7 @@ def _mixed_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
     volumes = _continuing_volumes(groups)
     if not (mixed := abridged([volume.name for volume in volumes if volume.is_mixed], _MAX_NAMED)):
         return []
-    text = f"the copies of {mixed} are of different moments, from which a database may not start"
+    text = f"the copies of {mixed} are from different moments, so a database may fail to start from them"
     others = [
         replace(volume, loss_s=volume.consistent_loss_s, is_in_doubt=False)
         for volume in volumes
@@ -159,7 +160,8 @@ def _newer_copy_phrases(groups: Iterable[GroupPlan]) -> list[str]:
     """
     volumes = [volume for volume in _continuing_volumes(groups) if volume.newer_hostname]
     return [
-        f"{volume.newer_hostname} is down with a newer copy of {volume.name}" for volume in volumes[:_MAX_NAMED]
+        f"{volume.newer_hostname} has a newer copy of {volume.name}, but is down"
+        for volume in volumes[:_MAX_NAMED]
     ]
 
 
@@ -176,11 +178,11 @@ def _lost_writes(volume: VolumePlan) -> str:
     if number > 1:
         unit += "s"
     doubt = " (more if its standby's disk had failed)" if volume.is_in_doubt else ""
-    return f"{number} {unit} of {volume.name}{doubt}"
+    return f"{number} {unit} of writes to {volume.name}{doubt}"
 
 
 def _if_cut_off(volume: VolumePlan) -> str:
-    """Returns a phrase that warns of the further writes that are lost if the host is only cut off and still
+    """Returns a sentence that warns of the further writes that are lost if the host is only cut off and still
     running. The plan counts the loss only until the host's last heartbeat.
 
     Returns an empty string for a volume whose copy has no time.
@@ -188,7 +190,10 @@ def _if_cut_off(volume: VolumePlan) -> str:
     if volume.copied_at is None:
         return ""
     seen_at = volume.copied_at + timedelta(seconds=volume.loss_s)
-    return f", and all written since {seen_at:%Y-%m-%d %H:%M} UTC if the host is only cut off"
+    return (
+        ". If the host is only cut off and still running, "
+        f"everything written there since {seen_at:%Y-%m-%d %H:%M} UTC is lost too"
+    )
 
 
 def oldest_copy(groups: Iterable[GroupPlan]) -> VolumePlan | None:
@@ -252,7 +257,8 @@ def _waiting_services_sentence(plans: Sequence[HostLossPlan]) -> str:
                 names.add(service.name)
     if not names:
         return ""
-    return f"Data of {abridged(sorted(names), _MAX_NAMED)} is on a host that is down: recover that first."
+    waiting = abridged(sorted(names), _MAX_NAMED)
+    return f"Data of {waiting} is on a host that is down: bring that host back or fail it over first."
 
 
 def swarm_summary(plans: Sequence[HostLossPlan]) -> str:
@@ -280,7 +286,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
     """
     ref = view.nodes.ref_of(plan.node_id)
     caveats = "; ".join(_caveats(plan))
-    aside = f" ({caveats})" if caveats else ""
+    aside = f". Note that {caveats}" if caveats else ""
     if movable := [group for group in plan.groups if group.problem is None and not group.is_automatic]:
         commands = (
             _commands_before_upgrade(ref, movable)
@@ -290,7 +296,7 @@ def advice_for(view: View, plan: HostLossPlan) -> Advice | None:
         return Advice(_failover_phrase(plan, movable) + aside, commands)
     if any(volume.source for group in plan.groups if not group.is_automatic for volume in group.volumes):
         dry_run = command_line("pyswarm node failover --dry-run", ref)
-        return Advice(f"see what keeps its copies from being used{aside}", (dry_run,))
+        return Advice(f"see why the copies of its volumes cannot be used{aside}", (dry_run,))
     return Advice(caveats, ()) if caveats else None
 
 
@@ -301,22 +307,22 @@ def _caveats(plan: HostLossPlan) -> list[str]:
     if plan.blocked:
         caveats.append(f"{abridged([service.name for service in plan.blocked], _MAX_NAMED)} cannot continue")
     if plan.domains:
-        caveats.append(f"{abridged(plan.domains, _MAX_NAMED)} has to resolve to another host")
+        caveats.append(f"the DNS record of {abridged(plan.domains, _MAX_NAMED)} must point to another host")
     return caveats + _mixed_copy_phrases(plan.groups) + _newer_copy_phrases(plan.groups)
 
 
 def _failover_phrase(plan: HostLossPlan, movable: Sequence[GroupPlan]) -> str:
-    """Returns a phrase that advises a failover of the ``movable`` groups, and says which writes it loses."""
+    """Returns a text that advises a failover of the ``movable`` groups, and says which writes it loses."""
     names = [service.name for service in plan.services if service.outcome is LossOutcome.FAILOVER]
     volumes = [volume for group in movable for volume in group.volumes]
-    text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'}"
+    text = f"continue {abridged(names, _MAX_NAMED) or 'its volumes'} elsewhere"
     if caches := _cache_names(volumes):
         text += f" with an empty {caches}"
     kinds = sorted({volume.source for volume in volumes if not volume.is_cache})
     if sources := " and ".join(f"{kind}s" for kind in kinds):
         oldest = oldest_copy(movable)
-        lost = f"up to {_lost_writes(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no write"
-        text += f"{' and otherwise' if caches else ''} from {sources}, which loses {lost}"
+        lost = f"up to {_lost_writes(oldest)}{_if_cut_off(oldest)}" if oldest is not None else "no writes"
+        text += f"{', and with the other data' if caches else ''} from {sources}. That loses {lost}"
     return text
 
 

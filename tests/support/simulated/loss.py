@@ -43,7 +43,7 @@ def promises_in(output: str) -> dict[str, Promise]:
     for name, text in re.findall(rf"^({PROJECT}_\w+)  +(.*)$", output, re.MULTILINE):
         outcome = next((each for each in (BLOCKED, FEWER, BY_ITSELF) if each in text), FROM_COPY)
         caches = re.findall(rf"{PROJECT}_[\w.-]+", text.partition("starts with an empty")[2].partition(";")[0])
-        losses = re.findall(r"(\d+) (second|minute)s? of ([\w.-]+)", text.partition(_CONSISTENT)[0])
+        losses = re.findall(r"(\d+) (second|minute)s? of writes to ([\w.-]+)", text.partition(_CONSISTENT)[0])
         found[name] = Promise(
             outcome, {volume: int(count) * _UNITS_S[unit] for count, unit, volume in losses}, caches
         )
@@ -291,7 +291,7 @@ class Loss:
         if "add a node" in remedy or "node add" in remedy:
             self.log.append(f"{self._world.add_host(8 * _GIB).name} joins")
             return True
-        if remedy.startswith(("change them", "make room")):
+        if remedy.startswith(("change them", "change the constraints", "make room")):
             for service in self._services.values():
                 service["deploy"].pop("placement" if remedy.startswith("change") else "resources", None)
                 service.pop("ports", None)

@@ -79,7 +79,7 @@ def test_a_newer_standby_on_a_host_that_is_down_is_named_and_kept(user: User) ->
     output = user.run(f"node failover --force {first.name}")
     user.bring_back(standby, 90)
 
-    assert f"{standby.name} is down with a newer copy of {NAME}" in output
+    assert f"{standby.name} has a newer copy of {NAME}, but is down" in output
     assert standby.volumes[f"{NAME}-standby"].data == (1, 2)
     assert [each.data for each in standby.standbys.values()] == [(1,)]
 

@@ -207,7 +207,7 @@ def test_a_cache_starts_empty_beside_the_other_data(world: World, labels: Any, w
     lose(world, host)
     if when != "before":
         output = run(world, f"node failover --dry-run {host.name}", is_ok=False)
-        assert "discard its data with" in output
+        assert "discard the volume's data with" in output
         run(world, suggested(output)[0]) if when == "by command" else with_scratch(world, labels, CACHE)
     assert running_data(world) == {}
     assert "starts with an empty app_scratch" in run(world, f"node failover -f {host.name}")

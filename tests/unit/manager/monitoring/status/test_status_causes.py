@@ -136,7 +136,7 @@ def test_a_host_that_has_joined_again_is_not_told_to_join() -> None:
     assert problem.cause == "It has left the swarm. Its host has joined again as a new node."
     assert (problem.remedy, problem.commands) == ("Remove the old node.", ("pyswarm node rm old",))
     (problem,) = status_of(old, new, volume("old")).problems
-    assert problem.remedy == "If the host still has the data, 'pyswarm service why' shows how to adopt it."
+    assert problem.remedy == "If the host still has the data, 'pyswarm service why' shows how to use that data."
     assert problem.last_resort.startswith("Only if the old node's data is gone for good")
 
 

@@ -42,13 +42,13 @@ def test_a_volume_that_waits_is_the_cause_of_its_services_trouble() -> None:
     status = status_of(*objects)
     assert titles(status) == {"Volume data on h3 waits": ("db",)}
     assert status.problems[0].commands == ("pyswarm volume failover h3/data",)
-    assert "only h2 can tell" in next(service_notes(view_of(*objects), "db"))
+    assert "only the standby on h2 can tell" in next(service_notes(view_of(*objects), "db"))
 
 
 def test_a_standby_on_the_only_manager_is_a_warning() -> None:
     (problem,) = status_of(node("h2", is_manager=True), data(Condition.CURRENT)).problems
     assert (problem.severity, problem.commands) == (Severity.WARNING, ("pyswarm node promote h1 h3",))
-    assert "its writes wait" in problem.cause
+    assert "writes to the volume hang" in problem.cause
 
 
 def test_writes_may_wait_if_the_standby_was_lost_with_the_quorum() -> None:

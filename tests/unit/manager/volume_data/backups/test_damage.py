@@ -100,7 +100,7 @@ async def test_damage_ends_a_repository_and_each_backup_in_it_is_read() -> None:
     assert good(store) == ["a"]
     assert damage.due_check(store.view, after(days=31)) is None
     (problem,) = damage_problems(store.view)
-    assert problem.cause == "Backups in offsite do not count: 1 damaged. The newest good one is a."
+    assert problem.cause == "Some backups in offsite cannot be relied on: 1 damaged. The newest good backup is a."
     assert problem.commands == ("pyswarm volume backup h1/data", "pyswarm backup rm b")
 
     await store.update(lambda tx: tx.delete(tx.view.backups.find("b")))

@@ -28,7 +28,10 @@ from pyswarm.manager.volume_data.recovery.loss_wording import advice_for, descri
 DB, WEB = service("db", "data"), service("web")
 DOWN = node("h1", is_down=True)
 NOTHING = HostLossFacts()
-CUT_OFF = f", and all written since {ago(60):%Y-%m-%d %H:%M} UTC if the host is only cut off"
+CUT_OFF = (
+    ". If the host is only cut off and still running, "
+    f"everything written there since {ago(60):%Y-%m-%d %H:%M} UTC is lost too"
+)
 
 
 def swarm(*objects: Stored) -> View:
@@ -67,14 +70,14 @@ def test_only_the_services_of_the_host_are_planned() -> None:
     ],
 )
 def test_the_newest_copy_outside_the_host_is_used(copies: tuple[Stored, ...], text: str) -> None:
-    assert texts(*running(DB, "h1"), *copies) == {"db": f"continues on {text} of data"}
+    assert texts(*running(DB, "h1"), *copies) == {"db": f"continues on {text} of writes to data"}
 
 
 def test_a_volume_without_a_copy_elsewhere_blocks_its_service_and_names_those_that_need_it() -> None:
     found = texts(*running(DB, "h1"), volume("data", DB), backup("data", on="h1"), service("web", needs="db"))
     assert found == {
         "db": "cannot continue: volume data has no standby or backup outside the lost hosts; "
-        "make one with 'pyswarm volume backup h1/data'; it is needed by web"
+        "make a backup with 'pyswarm volume backup h1/data'; it is needed by web"
     }
 
 
@@ -115,7 +118,8 @@ def test_constraints_block_with_and_without_data() -> None:
     found = texts(*running(db, "h1"), *running(web, "h1"), volume("data", db), backup("data"))
     assert found["db"] == "cannot continue: h2 does not meet the constraints of db; change them first"
     assert (
-        found["web"] == "cannot continue: no other host meets its constraints; change them, or label another host"
+        found["web"] == "cannot continue: no other host meets its constraints; "
+        "change the constraints, or label another host to meet them"
     )
 
 
@@ -141,7 +145,11 @@ def test_a_sidecar_goes_with_the_data_of_its_owner() -> None:
     found = texts(
         *running(DB, "h1"), *running(changed(WEB, task_template=template), "h1"), volume("data", DB, standby="h3")
     )
-    assert found["web"] == found["db"] == "continues on h3 from a standby, and loses up to 3 seconds of data"
+    assert (
+        found["web"]
+        == found["db"]
+        == "continues on h3 from a standby, and loses up to 3 seconds of writes to data"
+    )
 
 
 @pytest.mark.parametrize(("holders", "continues"), [(("h1",), False), (("h1", "h3"), True), ((), True)])
@@ -207,7 +215,9 @@ def test_the_data_of_a_stopped_service_moves_and_an_ended_task_is_not_planned() 
     web, task = running(WEB, "h1")
     ended = replace(task, status=replace(task.status, state=TaskState.COMPLETE))
     found = texts(replace(DB, stopped=ServiceStop()), volume("data", DB, standby="h2"), web, ended)
-    assert found == {"db": "is stopped; its data moves to h2 from a standby, and loses up to 3 seconds of data"}
+    assert found == {
+        "db": "is stopped; its data moves to h2 from a standby, and loses up to 3 seconds of writes to data"
+    }
 
 
 def test_a_service_that_is_not_restarted_may_give_up_before_its_database_is_back() -> None:
@@ -242,7 +252,7 @@ def test_a_domain_of_this_host_alone_does_not_continue() -> None:
 def test_the_status_ends_with_what_is_at_stake_and_stays_healthy() -> None:
     managers = [node(name, is_manager=True) for name in ("h1", "h2", "h3")]
     status = status_in(swarm(*managers, *running(DB, "h1"), volume("data", DB), backup("data")))
-    assert status.host_loss == "Can lose any one host, and with it up to 40 minutes of data."
+    assert status.host_loss == "Can lose any one host, and with it up to 40 minutes of writes to data."
     status = status_in(swarm(*managers, *running(DB, "h1"), volume("data", DB)))
     assert status.host_loss == "Cannot lose h1: db would not continue. See 'pyswarm node failover --dry-run h1'."
     assert status.healthy
@@ -250,7 +260,7 @@ def test_the_status_ends_with_what_is_at_stake_and_stays_healthy() -> None:
 
 def test_the_status_promises_nothing_while_data_is_on_a_lost_host() -> None:
     status = status_in(swarm(DOWN, *running(DB, "h1"), volume("data", DB, standby="h2")))
-    assert status.host_loss == "Data of db is on a host that is down: recover that first."
+    assert status.host_loss == "Data of db is on a host that is down: bring that host back or fail it over first."
     assert status_in(swarm(DOWN, *running(WEB, "h1"))).host_loss == "Can lose any one more host."
 
 
@@ -272,10 +282,11 @@ def test_a_failover_is_advised_only_to_the_services_that_it_helps() -> None:
     view = swarm(DOWN, *running(DB, "h1"), *running(web, "h1"), volume("data", DB), backup("data"))
     plan = LossPlanner(view, NOW).plan("h1")
     assert service_advice(view, plan, "db") == (
-        "h1 is down: bring it back. Only if it is gone for good, continue db from backups, which loses up to "
-        f"39 minutes of data{CUT_OFF} (web cannot continue): run 'pyswarm node failover h1'"
+        "h1 is down: bring it back. Only if the host is gone for good, run 'pyswarm node failover h1' to continue "
+        f"db elsewhere from backups. That loses up to 39 minutes of writes to data{CUT_OFF}. "
+        "Note that web cannot continue"
     )
-    assert service_advice(view, plan, "web").endswith("change them, or label another host")
+    assert service_advice(view, plan, "web").endswith("change the constraints, or label another host to meet them")
 
 
 def test_a_swarm_that_is_being_upgraded_is_advised_the_earlier_command() -> None:
@@ -283,7 +294,7 @@ def test_a_swarm_that_is_being_upgraded_is_advised_the_earlier_command() -> None
     advice = advice_for(view, LossPlanner(view, NOW, HostLossFacts(needs_upgrade=True)).plan("h1"))
     # The host has been down for a minute, during which nothing was written.
     assert advice == (
-        f"continue db from standbys, which loses up to 10 seconds of data{CUT_OFF}",
+        f"continue db elsewhere from standbys. That loses up to 10 seconds of writes to data{CUT_OFF}",
         ("pyswarm volume failover h1/data",),
     )
 

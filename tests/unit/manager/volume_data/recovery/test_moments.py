@@ -14,7 +14,7 @@ from pyswarm.manager.volume_data.recovery.loss_wording import described, swarm_s
 from pyswarm.manager.volume_data.recovery.placement import plan_recovery
 
 DB = service("db", "data", "wal")
-MIXED = "the copies of data, wal are of different moments, from which a database may not start"
+MIXED = "the copies of data, wal are from different moments, so a database may fail to start from them"
 
 
 def scheduled(name: str, of: Service = DB, standby: str = "", age_s: float = 3) -> Volume:
@@ -103,8 +103,10 @@ def test_a_newer_standby_is_discarded_only_on_request(
 def test_the_plan_shows_both_alternatives() -> None:
     view = swarm(scheduled("data", standby="h2"), *backup_set(600), is_down=False)
     assert plan_of(view).services[0].text == (
-        "continues on h2 from a backup and a standby, and loses up to 3 seconds of data, 10 minutes of wal; "
-        f"{MIXED}; with --consistent a failover uses copies of one moment, and loses up to 10 minutes of data"
+        "continues on h2 from a backup and a standby, and loses up to 3 seconds of writes to data, "
+        "10 minutes of writes to wal; "
+        f"{MIXED}; with --consistent a failover uses copies of one moment, "
+        "and loses up to 10 minutes of writes to data"
     )
     assert plan_of(view).token != plan_of(view, is_consistent=True).token
 
