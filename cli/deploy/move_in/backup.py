@@ -1,4 +1,4 @@
-"""The first backup of a project that has moved in."""
+"""Takes the first backup of a project that has moved in from Docker Compose."""
 
 import time
 
@@ -17,7 +17,7 @@ MAX_WAIT_S = 60.0
 def back_up(client: Client, project: str) -> None:
     """Backs up the project's data, and warns of the data that has got no backup.
 
-    The project runs by now, so neither a failure nor Ctrl-C keeps the move from its end.
+    The project runs by now, so a failed backup and Ctrl-C only cause a warning, and the move still finishes.
     """
     try:
         problems = _try_backup(client, project)
@@ -26,14 +26,16 @@ def back_up(client: Client, project: str) -> None:
     except CliError as exc:
         problems = [str(exc)]
     except (Detached, KeyboardInterrupt):
-        client.close()  # it may be in the middle of a request
+        client.close()  # The connection may be in the middle of a request.
         problems = ["'pyswarm operation ls' shows the backup, which goes on"]
     warn(None, [escaped(f"not all data is backed up yet: {problem}") for problem in problems])
 
 
 def _try_backup(client: Client, project: str) -> list[str]:
-    """Backs up the data that has a schedule, or all data if none has, and returns what went wrong. The managers
-    leave out large data, such as a media library."""
+    """Backs up the data that has a backup schedule, or all data if none has, and returns a text for each problem.
+
+    The managers leave out large data, such as a media library.
+    """
     until_s = time.monotonic() + MAX_WAIT_S
     answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
     if not any(answer.get(key) for key in ("Parts", "LeftOut", "Operations")):

@@ -48,8 +48,12 @@ class LeftBridge(NamedTuple):
 def require_no_other(
     client: Client, project: Project, translation: Translation, command: str, deployed: Collection["Service"]
 ) -> Takeover:
-    """Raises CliError if a service would start beside another container. ``command`` is the typed ``up``. Returns
-    the takeover of the bridges that the project has left, which only admins get to see."""
+    """Raises CliError if a service would start beside Docker Compose's containers of the project, or another
+    writer of its data.
+
+    ``command`` is ``up`` as the user has typed it. Returns a ``Takeover`` that removes the networks which Docker
+    Compose has left behind for the project. Only admins get to see those networks.
+    """
     running = {each["Spec"]["Name"]: each["Spec"] for each in deployed if not is_stopped(each)}
     in_use = {source for spec in running.values() for source in _sources(spec)}
     specs = translation.stack.services
@@ -57,7 +61,7 @@ def require_no_other(
         spec["Name"] not in running and not (running and ONE_OFF_LABEL in spec["Labels"]) for spec in specs
     )
     is_interrupted = project.moved_in is not None and not project.moved_in.is_finished
-    # Asking all hosts takes a moment, which an ordinary update is spared.
+    # Asking all hosts takes a moment, so an ordinary update skips it.
     if not (is_new or is_interrupted or any(_sources(spec) - in_use for spec in specs)):
         return _NOTHING
     query = query_of(translation, in_use)
@@ -88,7 +92,10 @@ def require_no_compose(client: Client, project: str, remedy: str) -> None:
 
 
 def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> None:
-    """Raises CliError for a container that has started since the host was asked, as cron or Watchtower do that."""
+    """Raises CliError if a container of the project, or another writer of its data, runs on the host now.
+
+    Cron or Watchtower may have started such a container since the host was first asked.
+    """
     running = tuple(filter(None, map(foreign_container, NodeEngine(client, host.id).get("/containers/json"))))
     now = [replace(host, containers=running)]
     _require_no_containers(now, query.project, "they have started during the move")
@@ -96,6 +103,9 @@ def require_vacated(client: Client, host: ForeignHost, query: ForeignQuery) -> N
 
 
 def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
+    """Returns the hosts with the containers and networks that match the query. Empty if the manager is too old to
+    say.
+    """
     try:
         return foreign_hosts(client, query)
     except Unsupported:
@@ -103,6 +113,7 @@ def _ask(client: Client, query: ForeignQuery) -> list[ForeignHost]:
 
 
 def _require_no_containers(hosts: list[ForeignHost], project: str, remedy: str) -> None:
+    """Raises CliError if Docker Compose has containers of the project on one of the hosts."""
     for host in hosts:
         if own := sorted(each.name for each in host.containers if each.project == project):
             raise CliError(
@@ -116,7 +127,10 @@ def _sources(spec: Mapping[str, Any]) -> set[str]:
 
 
 def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQuery:
-    """Asks for the project's containers, and for those that write where it will, and does not yet."""
+    """Returns a query for the project's containers, and for other containers that write to its volumes and paths.
+
+    The volumes and paths that are ``in_use`` by its running services already are left out.
+    """
     groups = translation.storage.groups
     volumes = tuple(name for group in groups for name in group.volumes if name not in in_use)
     paths = tuple(
@@ -128,9 +142,12 @@ def query_of(translation: Translation, in_use: Collection[str] = ()) -> ForeignQ
 def require_no_writers(
     hosts: list[ForeignHost], query: ForeignQuery, services: Mapping[str, Config] = MappingProxyType({})
 ) -> None:
-    """Raises CliError if a running container of anybody else writes to one of the volumes, or keeps a database at
-    one of the paths. Projects share other paths on purpose, such as a media library. ``services`` are those of the
-    files."""
+    """Raises CliError if a running container outside the project writes to the project's data.
+
+    Such a container writes to one of the query's volumes, keeps a database at one of its paths, or is the same
+    service under another project name. Projects share other paths on purpose, such as a media library.
+    ``services`` are the services of the Compose files.
+    """
     for host in hosts:
         for container in (each for each in host.containers if each.is_running and each.project != query.project):
             if query.shared_by(container) and _is_same(container, services.get(container.service, {})):
@@ -148,8 +165,12 @@ def require_no_writers(
 
 
 def _is_same(container: ForeignContainer, service: Config) -> bool:
-    """Whether it has all that the service writes to. Projects are named after their directories, and a copy often
-    has another name."""
+    """Returns whether the container has every writable bind mount of the service, and so seems to be the same
+    service.
+
+    Projects are named after their directories, so a copy of a project often has another name. A service without
+    such mounts matches no container.
+    """
     written = {
         (posixpath.normpath(each.get("source", "")), posixpath.normpath(each["target"]))
         for each in service.get("volumes", ())
@@ -159,7 +180,7 @@ def _is_same(container: ForeignContainer, service: Config) -> bool:
 
 
 def silent_hosts(hosts: list[ForeignHost], project: str) -> Iterator[str]:
-    """The warning for those that did not answer, if any."""
+    """Yields one warning that names the hosts which did not answer. Yields nothing if all have answered."""
     if silent := [f"{host.hostname} ({host.error})" for host in hosts if host.error]:
         yield escaped(
             f"{abridged(silent, MAX_NAMED)} did not answer, and may have containers or data of {project}"
@@ -167,7 +188,9 @@ def silent_hosts(hosts: list[ForeignHost], project: str) -> Iterator[str]:
 
 
 def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
-    """Those on which no other project has a container."""
+    """Returns the networks that Docker Compose has made for the project, and to which no container outside it is
+    connected.
+    """
     return [
         LeftBridge(host, network)
         for host in hosts
@@ -178,7 +201,10 @@ def left_bridges(hosts: list[ForeignHost], project: str) -> list[LeftBridge]:
 
 
 def remove_bridges(client: Client, bridges: list[LeftBridge]) -> None:
-    """One that is in use stays, and the agent says so if a task needs its name."""
+    """Removes the networks that Docker Compose has left behind on the hosts.
+
+    A network that is in use stays, and the agent reports it if a task needs its name.
+    """
     for host, network in bridges:
         try:
             NodeEngine(client, host.id).delete(f"/networks/{network.id}")

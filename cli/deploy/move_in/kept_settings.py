@@ -28,7 +28,9 @@ PROXY_VARIABLES = frozenset((*_PROXY_NAMES, *map(str.lower, _PROXY_NAMES)))
 
 
 class KeptSettings(msgspec.Struct, frozen=True):
-    """The settings, as the record of a move stores them."""
+    """The settings that a project keeps from its old containers although its files lack them. The record of a move
+    stores them.
+    """
 
     #: The proxy variables of each service that had a container.
     proxies: dict[str, dict[str, str]] = {}
@@ -58,8 +60,11 @@ def find_kept_settings(project: Project, containers: Sequence[ServiceContainer],
 
 
 def _needing_constraint(project: Project, containers: Sequence[ServiceContainer]) -> list[str]:
-    """Returns the services that use the server itself, and that have no data. Data keeps a service on the server
-    too, but lets it fail over. A service and its sidecars count as one."""
+    """Returns the services that need a constraint to stay on the server: they use its programs or devices, and
+    have no data.
+
+    Data keeps a service on the server too, but lets it fail over. A service and its sidecars count as one.
+    """
     services = project.all_services
     keys = sorted({container.service for container in containers if _uses_host(services[container.service])})
     owners_with_data = set()
@@ -89,7 +94,12 @@ def _added_proxies(project: Project, container: ServiceContainer) -> dict[str, s
 
 
 def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceContainer]) -> bool:
-    """Returns whether the server's Docker Compose gives the service's build the name with an underscore."""
+    """Returns whether the server's Docker Compose names the service's built image ``image_name``, which is
+    ``PROJECT_SERVICE``.
+
+    That is so if a container of the service runs an image of that name, or if Docker Compose 1 has made the
+    containers.
+    """
     own = [container for container in containers if container.service == service]
     if any(with_tag(container.inspected["Config"]["Image"]) == with_tag(image_name) for container in own):
         return True
@@ -97,7 +107,7 @@ def _is_built_as(image_name: str, service: str, containers: Sequence[ServiceCont
 
 
 def with_kept_settings(project: Project, settings: KeptSettings) -> Project:
-    """Returns the project as if its files had the settings."""
+    """Returns the project with the kept proxy variables, image names and constraints added to its services."""
 
     def completed(services: Mapping[str, Config]) -> dict[str, Config]:
         return {key: _completed_service(key, service, settings) for key, service in services.items()}

@@ -31,7 +31,10 @@ class RelativeMount(NamedTuple):
 
 
 class MatchedMounts(NamedTuple):
-    """A container's mounts, sorted by what they are in the files. The names of volumes are by target."""
+    """An old container's mounts, sorted by the kind of mount that the Compose files have at the same target.
+
+    The dictionaries have the names of volumes, by target.
+    """
 
     relative: list[RelativeMount]
     named: dict[str, str]
@@ -62,6 +65,9 @@ def match_mounts(project: Project, container: ForeignContainer, image_volumes: S
 def _add_match(
     project: Project, container: ForeignContainer, declared: Declared, old: ForeignMount, matched: MatchedMounts
 ) -> None:
+    """Adds a container's mount to the right field of ``matched``, after comparing it with the mount in the
+    files.
+    """
     source, target = declared.mount.get("source", ""), declared.target
     if declared.mount["type"] != old.type:
         matched.differing.append(target)
@@ -98,8 +104,10 @@ def file_references(project: Project, service: str) -> Iterator[tuple[str, str, 
 
 
 def portable_of(project: Project, source: str) -> str:
-    """Returns a spelling such as ``./data`` for the source of a bind mount that depends on where the project is,
-    also through ``$PWD``. Returns an empty text for any other source."""
+    """Returns a spelling such as ``./data`` for the source of a bind mount that depends on where the project is.
+
+    That includes a source written with ``$PWD``. Returns an empty text for any other source.
+    """
     paths = client_paths(project)
     if source in paths.written:
         return paths.portable(source)
@@ -108,7 +116,9 @@ def portable_of(project: Project, source: str) -> str:
 
 
 def with_moved_data(project: Project, moved: MovedIn) -> Project:
-    """Returns the project as if its files named the server's paths and the server's anonymous volumes."""
+    """Returns the project with its mounts pointed at the data on the server: the kept paths and the anonymous
+    volumes.
+    """
     paths = client_paths(project)
     # In this order, the innermost of several nested paths is found first.
     kept_paths = sorted(((paths.absolute(portable), path) for portable, path in moved.paths.items()), reverse=True)
@@ -147,7 +157,7 @@ def with_moved_data(project: Project, moved: MovedIn) -> Project:
 
 
 def client_paths(project: Project) -> ClientPaths:
-    """Returns what converts between this machine's paths and their spelling in the files."""
+    """Returns the object that converts between this machine's paths and their spelling in the Compose files."""
     return ClientPaths(
         os.path.normpath(project.directory), project.environment.get("HOME", ""), project.written_binds
     )

@@ -11,7 +11,9 @@ _VERSION_LABEL = "com.docker.compose.version"
 
 
 class ServiceContainer(NamedTuple):
-    """A container of a service that the files define."""
+    """A container that Docker Compose has made for a service in the files, with its inspection, image and
+    mounts.
+    """
 
     listed: ForeignContainer
     #: The container as its engine inspects it.
@@ -33,7 +35,9 @@ class ServiceContainer(NamedTuple):
 
     @property
     def has_lost_image(self) -> bool:
-        """Whether the image that the container runs is gone, so that ``image`` is what has its name now."""
+        """Whether the image that the container runs was deleted, so that ``image`` is the image that now has its
+        name.
+        """
         return bool(self.image.get("Id") != self.inspected["Image"])
 
     @property
@@ -48,7 +52,7 @@ def is_of_compose_1(container: ForeignContainer) -> bool:
 
 
 def compose_command(container: ForeignContainer) -> str:
-    """Returns the command of the Docker Compose that has made the container."""
+    """Returns ``docker-compose`` if Docker Compose 1 has made the container, and ``docker compose`` otherwise."""
     return "docker-compose" if is_of_compose_1(container) else "docker compose"
 
 

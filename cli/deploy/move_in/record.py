@@ -1,4 +1,5 @@
-"""The record of a move: what the project keeps from Docker Compose, and how to make its old containers run again.
+"""Stores and reads the record of a move: what the project keeps from Docker Compose, and how to make its old
+containers run again.
 
 The record is a config without the stack's label, so it outlasts ``down``, as the data does. The only progress that
 it stores is whether the move has finished. A repeated command finds all other progress on the hosts.
@@ -36,9 +37,11 @@ class OldContainer(msgspec.Struct, frozen=True):
 
 
 class MoveInRecord(msgspec.Struct, frozen=True):
-    """The stored record. ``MovedIn`` describes the fields that have no comment here.
+    """The stored record of a project's move from Docker Compose: its old containers and networks, and the data and
+    settings it keeps.
 
-    Release 0.5 wrote the fields up to ``is_finished``, so all later ones need a default.
+    ``MovedIn`` describes the fields that have no comment here. Release 0.5 wrote the fields up to ``is_finished``,
+    so all later fields need a default.
     """
 
     #: The server from which the project has moved in.
@@ -73,7 +76,11 @@ class MoveInRecord(msgspec.Struct, frozen=True):
 
 
 def moved_project(client: Client, project: Project) -> Project:
-    """Returns the project with all that the record of its move keeps, or unchanged if it has not moved in."""
+    """Loads the record of the project's move, and returns the project with the data and settings that the record
+    keeps.
+
+    A project that has not moved in is returned unchanged.
+    """
     move = load_move(client, project.name)
     return project if move is None else with_record(project, move)
 
@@ -84,7 +91,10 @@ def with_record(project: Project, move: MoveInRecord) -> Project:
 
 
 def unfinished_move(project: str, command: str) -> str:
-    """Returns the message with the two ways out of a move that has begun. ``command`` is the typed ``up``."""
+    """Returns the message that a move is not finished, with the commands that continue it and that undo it.
+
+    ``command`` is ``up`` as the user has typed it.
+    """
     move_in = quoted_command(command, option("--move-in"))
     down = quoted_command(command.removesuffix(" up"), "down")
     return (
@@ -94,7 +104,9 @@ def unfinished_move(project: str, command: str) -> str:
 
 
 def load_move(client: Client, project: str) -> MoveInRecord | None:
-    """Returns the project's record, if it has one. Raises CliError."""
+    """Returns the record of the project's move from Docker Compose, or None. Raises CliError if the record is
+    damaged.
+    """
     config = _find_config(client, project)
     if config is None:
         return None
@@ -112,7 +124,7 @@ def decode_move(data: bytes, config_name: str, project: str) -> MoveInRecord:
 
 
 def save_move(client: Client, project: str, move: MoveInRecord) -> None:
-    """Stores the record, and replaces an earlier record of the project."""
+    """Stores the record of the project's move in a config, and replaces any earlier record."""
     data = base64.b64encode(msgspec.json.encode(move)).decode()
     config = _find_config(client, project)
     if config is None:
@@ -124,7 +136,7 @@ def save_move(client: Client, project: str, move: MoveInRecord) -> None:
 
 
 def forget_move(client: Client, project: str) -> None:
-    """Deletes the project's record, if it has one."""
+    """Deletes the record of the project's move, if there is one."""
     config = _find_config(client, project)
     if config is not None:
         client.delete(f"/configs/{config['ID']}")

@@ -1,1 +1,1 @@
-"""What ``compose down`` does so that Docker Compose can take a project back."""
+"""Prepares the hosts during ``compose down``, so that Docker Compose can take a project back."""

@@ -28,14 +28,18 @@ from pyswarm.common.text import abridged
 if TYPE_CHECKING:
     from pyswarm.cli.api.types.objects import Task
 
-#: The end of the tag under which a move runs an image that the tag in the Compose file no longer meant.
+#: Matches the suffix of the tag that a move gives an image which the tag in the Compose file no longer meant.
 _MOVED_IN_SUFFIX = re.compile(r"-moved-in-[0-9a-f]{12}$")
 _POLL_S = 0.2
 
 
 def leave_last_images(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> None:
-    """Points the tags of these services at the images that they have last run. Call it as an admin, while the
-    services exist. ``origin_id`` is the node from which the project has moved in, if it has."""
+    """Points the services' image tags at the images that they last ran, on the hosts where Docker Compose could
+    continue.
+
+    It warns of each tag that cannot be changed. Call it as an admin, while the services exist. ``origin_id`` is
+    the node from which the project has moved in, or empty.
+    """
     try:
         changes = _plan(client, project, service_ids, origin_id)
     except DaemonError as exc:
@@ -47,6 +51,9 @@ def leave_last_images(client: Client, project: str, service_ids: Collection[str]
 
 
 def _plan(client: Client, project: str, service_ids: Collection[str], origin_id: str) -> list[TagChange]:
+    """Reads the hosts' images and the services' last tasks, and returns the tags that do not mean the image that
+    last ran.
+    """
     snapshot = take_snapshot(client, project)
     node_ids = _data_node_ids(client, snapshot) or {origin_id}
     if node_ids == {""}:
@@ -83,7 +90,9 @@ def _plan(client: Client, project: str, service_ids: Collection[str], origin_id:
 
 
 def _data_node_ids(client: Client, snapshot: ProjectSnapshot) -> set[str]:
-    """Returns the nodes on which the project keeps data, except for the data that global services have on all."""
+    """Returns the IDs of the nodes on which the project keeps data. Global services do not count, as they have
+    data on all nodes.
+    """
     following = {
         service["ID"] for service in snapshot.services.values() if "Global" not in service["Spec"]["Mode"]
     }
@@ -95,8 +104,11 @@ def _data_node_ids(client: Client, snapshot: ProjectSnapshot) -> set[str]:
 
 
 def _last_tasks(snapshot: ProjectSnapshot, service_ids: Collection[str]) -> list[Task]:
-    """Returns the task of each service that has last got a container, the newest task last. A task of the present
-    spec counts first, as the task of an update that was rolled back is newer than those that went on running."""
+    """Returns each service's newest task that has got a container, sorted from the oldest to the newest.
+
+    A task of the service's present spec is preferred, because the task of an update that was rolled back is newer
+    than the tasks that went on running.
+    """
     found = []
     for service in snapshot.services.values():
         if service["ID"] not in service_ids or ONE_OFF_LABEL in service["Spec"]["Labels"]:
@@ -114,7 +126,10 @@ def _container_id(task: Task) -> str:
 def _last_image(
     client: Client, project: str, snapshot: ProjectSnapshot, task: Task, images: Sequence[HostImage]
 ) -> LastImage | None:
-    """Returns the image of a task. None if no host has it, or if the Compose file itself names a digest."""
+    """Returns the tag and the content of the image that a task has run.
+
+    Returns None if no host has the image, or if the Compose file itself names a digest.
+    """
     name, _, digest = task["Spec"]["ContainerSpec"]["Image"].partition("@")
     services = (service for service in snapshot.services.values() if service["ID"] == task["ServiceID"])
     if "@" in next(services)["Spec"]["Labels"].get(IMAGE_LABEL, ""):
@@ -126,7 +141,7 @@ def _last_image(
         image_id = _image_id_of(NodeEngine(client, task["NodeID"]), _container_id(task))
         found = [image for image in images if (image.node_id, image.id) == (task["NodeID"], image_id)]
     if not found and not pinned:
-        # Its container is gone. The swarm runs the newest image of a name.
+        # The task's container is gone. The swarm runs the newest image of a name.
         found = sorted(
             (image for image in images if with_tag(name) in image.tags), key=lambda image: -image.created_s
         )
@@ -149,14 +164,17 @@ def _image_id_of(engine: NodeEngine, container_id: str) -> str:
 
 
 def _is_any_undeployed(client: Client, project: str, images: Sequence[HostImage]) -> bool:
-    """Whether one of the images was built or tagged after the project's last deployment."""
+    """Returns whether one of the images was built or tagged after the project's last deployment.
+
+    If the project has no history, every image counts.
+    """
     if not images:
         return False
     history = []
     with suppress(Unsupported):
         history = deployments(client, project)
     if not history:
-        return True  # nothing says that the project has ever had these images
+        return True  # Nothing says that the project has ever had these images.
     deployed_at = parse_time(history[-1]["CreatedAt"])
     for image in images:
         shown = NodeEngine(client, image.node_id).get(f"/images/{image.id}/json")
@@ -167,7 +185,9 @@ def _is_any_undeployed(client: Client, project: str, images: Sequence[HostImage]
 
 
 def _tag_users(engine: NodeEngine, project: str) -> dict[str, list[str]]:
-    """Returns the containers that are neither tasks nor the project's, by the tag that each was made from."""
+    """Returns the names of a host's containers that are neither tasks nor the project's, by the tag that each was
+    made from.
+    """
     users: dict[str, list[str]] = {}
     for listed in engine.get("/containers/json", all="1"):
         container = foreign_container(listed)
@@ -183,7 +203,11 @@ def _tag_users(engine: NodeEngine, project: str) -> dict[str, list[str]]:
 
 
 def _apply(client: Client, change: TagChange) -> str:
-    """Makes the change and reports it. Returns why the tag stays as it is, or ""."""
+    """Points a host's tag at the image that last ran, unless the change says to keep the tag, and prints the
+    result.
+
+    Returns why the tag stays as it is, or an empty text if it was changed.
+    """
     host, tag = change.host, change.image.tag
     if change.action is TagAction.KEEP_FOR_UPDATE:
         return "an image of that name waits for the next 'pyswarm compose up'"
@@ -212,6 +236,9 @@ def _fetch(client: Client, change: TagChange) -> str:
 
 
 def _warning(change: TagChange, problem: str) -> str:
+    """Returns the warning that a tag was not changed, with what the user must do before returning to Docker
+    Compose.
+    """
     image, hostname = change.image, change.host.hostname
     text = f"the tag {image.tag} on {hostname} does not mean the image that last ran, as {problem}"
     if change.image_id:

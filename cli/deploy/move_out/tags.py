@@ -29,7 +29,9 @@ class HostImage(NamedTuple):
 
 
 class LastImage(NamedTuple):
-    """The content that a service has last run, under the ``tag`` that its Compose file names."""
+    """The image that a service has last run: the ``key`` of its content, and the ``tag`` that its Compose file
+    names.
+    """
 
     tag: str
     key: str
@@ -40,7 +42,10 @@ class LastImage(NamedTuple):
 
 
 class ReturnHost(NamedTuple):
-    """A host of rule 1. ``tag_users`` has the containers of others, by the tags of their images."""
+    """A host on which Docker Compose could continue the project, with its images.
+
+    ``tag_users`` has the names of the containers outside the project, by the tags of their images.
+    """
 
     node_id: str
     hostname: str
@@ -49,7 +54,9 @@ class ReturnHost(NamedTuple):
 
 
 class TagAction(enum.Enum):
-    """What happens to one tag of one host."""
+    """What ``compose down`` does with one tag of one host: sets it, fetches the image under it, or keeps it for a
+    reason.
+    """
 
     TAG = enum.auto()
     FETCH = enum.auto()
@@ -58,7 +65,11 @@ class TagAction(enum.Enum):
 
 
 class TagChange(NamedTuple):
-    """``image_id`` is empty if the host lacks the image, and ``former_id`` if the host lacks the tag."""
+    """The action for one tag of one host that does not mean the image that last ran.
+
+    ``image_id`` is the host's ID of that image, and is empty if the host lacks the image. ``former_id`` is the
+    image that has the tag now, and is empty if the host lacks the tag.
+    """
 
     action: TagAction
     host: ReturnHost
@@ -68,7 +79,12 @@ class TagChange(NamedTuple):
 
 
 def plan_tags(images: Sequence[LastImage], hosts: Sequence[ReturnHost], *, has_moved_in: bool) -> list[TagChange]:
-    """Returns a change for each tag of a host that does not mean the image that last ran."""
+    """Returns an action for each host's tag that does not mean the image that last ran, by the rules at the top of
+    this module.
+
+    A host with neither the tag nor the image is left out, unless it is the only host of a project that has moved
+    in.
+    """
     changes = []
     for host in hosts:
         for image in images:

@@ -1,4 +1,4 @@
-"""The backup that ``up`` takes before it changes an image or runs a job."""
+"""Takes the backup of a project's data before ``up`` changes an image or runs a job."""
 
 import time
 from contextlib import suppress
@@ -19,19 +19,25 @@ _MAX_NAMED = 5
 
 
 def back_up_before(client: Client, project: str, plan: ProjectPlan) -> tuple[str, ...]:
-    """Takes the backup if the plan changes an image or runs a job."""
+    """Backs up the project's data if the plan changes an image or runs a job, and returns the IDs of the backups.
+
+    The result is empty if no backup is made.
+    """
     specs = [change.request.spec for change in plan.services.values()]
     runs_job = any(is_job(mode_of(spec)) and not has_schedule(spec) for spec in specs)
     if not runs_job and not any(change.has_new_image for change in plan.services.values()):
         return ()
-    # Whatever else is done to a volume would cancel its backup.
+    # Any other operation on a volume would cancel its backup, so such a plan waits until the backup is stored.
     uses_volumes = bool(plan.volumes or plan.edited_paths)
     return back_up_before_deployment(client, project, until_stored=uses_volumes)
 
 
 def back_up_before_deployment(client: Client, project: str, *, until_stored: bool) -> tuple[str, ...]:
-    """Returns the IDs of the backups once the data is captured. They are stored in the background, unless
-    ``until_stored``. A backup that cannot be made holds up no deployment, which may be the repair."""
+    """Starts a backup of the project's data, and returns the IDs of the backups once the data is captured.
+
+    The backups are stored in the background, unless ``until_stored`` says to wait for that. If no backup can be
+    made, this warns and returns no IDs: the deployment goes on, as it may be the repair.
+    """
     until_s = time.monotonic() + MAX_WAIT_S
     try:
         answer = ask(client, project, "backup", {"IsForDeployment": True}, until_s)
@@ -45,7 +51,7 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
         _warn_not_made(f"the {running} is still in progress", parts)
     if not begun:
         return ()
-    # The parts are not known if an election has cost the answer.
+    # The parts are not known if the first answer was lost in an election.
     volumes = abridged([part["Volume"] for part in parts], _MAX_NAMED) if parts else "the data"
     emit(escaped(f"Backing up {volumes}"))
     captured: list[Any] = []
@@ -70,7 +76,10 @@ def back_up_before_deployment(client: Client, project: str, *, until_stored: boo
 
 
 def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple[list[Any], str]:
-    """The operations, or else why the data was not captured."""
+    """Waits until the backup operations have captured their data, and returns the operations and an empty text.
+
+    If an operation fails or the deadline passes, returns an empty list and the reason.
+    """
     while True:
         found = [operation(client, operation_id) for operation_id in operation_ids]
         for each in found:
@@ -84,5 +93,8 @@ def _captured(client: Client, operation_ids: list[str], until_s: float) -> tuple
 
 
 def _warn_not_made(reason: str, parts: list[Any], what: str = "backup") -> None:
+    """Warns that no backup is made before this deployment, and names the newest backup of each volume in
+    ``parts``.
+    """
     newest = f"; {abridged([newest_backup(part) for part in parts], _MAX_NAMED)}" if parts else ""
     warn(None, [escaped(f"no {what} is made before this deployment: {reason}{newest}")])

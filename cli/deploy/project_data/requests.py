@@ -16,13 +16,20 @@ _BUSY_POLL_S = 0.5
 
 
 def ask(client: Client, project: str, verb: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
-    """Returns the answer to a request about a project's data, as ``ask_until_begun`` does."""
+    """Posts the request ``verb``, such as ``backup`` or ``restore``, about a project's data, and returns the
+    managers' answer.
+
+    While the managers say that they must wait, it asks again, until the monotonic time ``until_s``.
+    """
     return ask_until_begun(client, project_path(project, verb), body, until_s, **query)
 
 
 def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math.inf, **query: str) -> Any:
-    """Returns the answer to a request for a backup or a restore. While the managers wait for a backup or measure
-    the data, it asks again, until the monotonic time ``until_s``."""
+    """Posts a request for a backup or a restore, and returns the managers' answer.
+
+    While the managers wait for another backup or measure the data, it asks again, until the monotonic time
+    ``until_s``. An answer after that time may still have ``WaitsFor``.
+    """
     told = ""
     while True:
         answer = client.post(route, body, **query)
@@ -34,12 +41,12 @@ def ask_until_begun(client: Client, route: str, body: Any, until_s: float = math
 
 
 def operation(client: Client, operation_id: str) -> Any:
-    """The operation as it is now."""
+    """Fetches an operation's present state from the managers."""
     return client.get(f"/pyswarm/operations/{operation_id}")
 
 
 def newest_backup(part: Any) -> str:
-    """Says which backup a volume has, in place of the one that was not made."""
+    """Returns a phrase that names a volume's newest backup and its age, or says that the volume has none."""
     if not part.get("BackupID"):
         return f"{part['Volume']} has no backup"
     age = ago(part["At"], datetime.now(UTC)).lower()

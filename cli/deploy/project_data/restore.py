@@ -20,7 +20,11 @@ from pyswarm.common.text import escaped
 
 
 class RestorePlan(NamedTuple):
-    """``running_id`` is set in place of the parts while an earlier restore is in progress."""
+    """The managers' plan for restoring a project's data: the volumes that get other data (``parts``), and those
+    ``left_out``.
+
+    While an earlier restore is in progress, ``running_id`` is the ID of its operation, and there are no parts.
+    """
 
     project: str
     parts: list[Any]
@@ -33,8 +37,11 @@ class RestorePlan(NamedTuple):
 def plan_restore(
     client: Client, project: str, *, backup_ids: Sequence[str] = (), at: str = "", replaced: str = ""
 ) -> RestorePlan:
-    """Takes these backups, or the data that was ``replaced`` at that time, or the newest backups up to ``at``, in
-    seconds since 1970. Raises CliError if that is nothing."""
+    """Asks the managers what a restore of the project would do, and returns their plan without carrying it out.
+
+    The restore takes the backups ``backup_ids``, or the data that a restore has ``replaced`` at that time, or else
+    the newest backups up to ``at``, in seconds since 1970. Raises CliError if there is nothing to restore.
+    """
     body = {"Backups": list(backup_ids), "Replaced": replaced} | ({"At": _rfc3339(at)} if at else {})
     answer = ask(client, project, "restore", body, plan="1")
     parts, left_out, running = (answer.get(key, []) for key in ("Parts", "LeftOut", "Operations"))
@@ -54,7 +61,9 @@ def _rfc3339(seconds: str) -> str:
 
 
 def show(plan: RestorePlan) -> None:
-    """Prints the age of each part, what stays as it is, and which writes are lost."""
+    """Prints the plan of a restore: the backup that each volume gets and its age, what stays as it is, and which
+    writes are lost.
+    """
     if plan.running_id:
         emit(f"A restore of {plan.project} is in progress, and this command waits for it.")
         return
@@ -75,7 +84,11 @@ def show(plan: RestorePlan) -> None:
 
 
 def show_stop(project: str, mount_points: Sequence[str]) -> None:
-    """Prints for how long a restore stops the project or, without one, the service that uses the data."""
+    """Prints that a restore stops the project while its data is swapped, and longer for each of the
+    ``mount_points``.
+
+    If ``project`` is empty, the text speaks of the service that uses the data.
+    """
     stopped = "project" if project else "service"
     emit(f"The {stopped} is stopped for the swap, and its present data is kept.")
     for ref in mount_points:
@@ -83,6 +96,9 @@ def show_stop(project: str, mount_points: Sequence[str]) -> None:
 
 
 def _why(part: Any) -> str:
+    """Returns why a volume is left out of the restore. If it has a backup, adds the command that restores it all
+    the same.
+    """
     if not part.get("BackupID"):
         return str(part["Reason"])
     command = quoted_command("pyswarm volume restore --replace", truncated_id(part["BackupID"]), part["Volume"])
@@ -90,7 +106,10 @@ def _why(part: Any) -> str:
 
 
 def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
-    """Returns once the data is swapped. The managers go on if this command does not."""
+    """Starts the planned restore, or joins the restore that is in progress, and waits until the data is swapped.
+
+    The managers finish the restore even if this command is interrupted.
+    """
     operation_id = plan.running_id
     if not operation_id:
         backup_ids = [part["BackupID"] for part in plan.parts if part.get("BackupID")]
@@ -103,14 +122,16 @@ def run(client: Client, plan: RestorePlan, *, stay_stopped: bool) -> None:
 
 
 def show_replaced(project: str, time: str) -> None:
-    """Prints the way back to the data that a restore has replaced."""
+    """Prints the command that brings back the data that a restore has replaced."""
     note(f"The replaced data is kept with each volume, under a name that ends with {time}.")
     way_back = command_line("pyswarm compose", option("-p", project), "restore", option("--replaced", time))
     note(f"  Bring it back: {way_back}")
 
 
 def wait_until_restarted(client: Client, project: str) -> None:
-    """Waits for the services that a restore has started again, and names those that were stopped before it."""
+    """Waits until the services that a restore has started again are up, and warns of the services that were
+    stopped before it.
+    """
     now = take_snapshot(client, project)
     lasting = {name: each for name, each in now.services.items() if not is_job(mode_of(each["Spec"]))}
     if stopped := sorted(name for name, each in lasting.items() if is_stopped(each)):

@@ -42,8 +42,11 @@ _POLL_S = 0.5
 
 
 def external_volumes(project: Project | None, services: Iterable[Service]) -> set[str]:
-    """Returns the names of the volumes that are external in the files, or were so when the services were
-    deployed. The mount of an external volume lacks the stack's label."""
+    """Returns the names of the volumes that are external in the Compose files, or were so when the services were
+    deployed.
+
+    In a deployed service, an external volume is recognized by a mount without the stack's label.
+    """
     labelled: set[str] = set()
     unlabelled: set[str] = set()
     for service in services:
@@ -89,7 +92,9 @@ def remove_volumes(
 
 
 def _kept_as(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
-    """Describes a volume that stays by its labels or its name. Returns an empty text for any other volume."""
+    """Returns a phrase for a volume that must not be removed, such as "the external volume". Empty if it may be
+    removed.
+    """
     labels = volume.get("Labels") or {}
     if re.search(rf"{KEPT_INFIX}\d", volume["Name"]):
         return "the data that a restore has replaced"
@@ -107,8 +112,11 @@ def _kept_as(volume: Volume, project: str, *, is_in_swarm: bool) -> str:
 
 
 def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: bool) -> None:
-    """Removes a volume once no container uses it. ``give_up`` is for the volume of a removed node, whose standby
-    and last backup stay."""
+    """Removes a volume, and retries until ``until_s`` while a container uses it. Raises DaemonError.
+
+    ``give_up`` forces the removal, for the volume of a node that has left the swarm. Its standby and its last
+    backup stay.
+    """
     query = {"node": volume["Pyswarm"]["NodeID"], "warnings": "1", **({"force": "1"} if give_up else {})}
     while True:
         try:
@@ -116,13 +124,17 @@ def _remove_volume(client: Client, volume: Volume, until_s: float, *, give_up: b
             return
         except DaemonError as exc:
             if exc.status == HTTPStatus.NOT_FOUND:
-                return  # an anonymous volume goes with its container
+                return  # An anonymous volume is removed with its container.
             if exc.code not in (InUse.code, VolumeInUse.code) or time.monotonic() > until_s:
                 raise
         time.sleep(_POLL_S)
 
 
 def _hint(error: DaemonError, volume: Volume) -> str:
-    """Returns the ``volume rm`` for a daemon that advises ``--force``, as ``down`` has no such option."""
+    """Returns a ``volume rm --force`` command to append to an error that advises ``--force``, or else an empty
+    text.
+
+    ``down`` itself has no such option.
+    """
     ref = on_host(volume["Pyswarm"]["NodeID"], volume["Name"])
     return f" ({quoted_command('pyswarm volume rm --force', ref)})" if "--force" in str(error) else ""

@@ -1,6 +1,6 @@
-"""Gives existing volumes the settings in their labels, as ``volume update`` does.
+"""Gives existing volumes the settings that their labels in the Compose file ask for, as ``volume update`` does.
 
-A mount's options only reach a volume when a task is placed, and cannot convert a plain one.
+A mount's options reach a volume only when a task is placed, and cannot give a size to a volume that has none.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ Spec = dict[str, Any]
 
 
 class VolumeChange(NamedTuple):
-    """The ``settings`` that a volume lacks. ``source`` is its name in mounts, which may be a template."""
+    """An update of one existing volume: the ``settings`` that its labels ask for, and that it does not have yet.
+
+    ``source`` is the volume's name in mounts, which may be a template.
+    """
 
     source: str
     volume: Volume
@@ -37,12 +40,14 @@ class VolumeChange(NamedTuple):
 
     @property
     def is_conversion(self) -> bool:
-        """Whether a plain volume gets a size."""
+        """Whether the change gives a size to a volume that has none, for which the volume must be copied."""
         return "size" in self.settings and "Usage" not in self.volume["Pyswarm"]
 
     @property
     def is_adoption(self) -> bool:
-        """Whether a volume with a size gets a synchronous standby."""
+        """Whether the change gives a synchronous standby to a volume, and does not also give the volume its first
+        size.
+        """
         return is_sync(self.settings.get("standby", "")) and not self.is_conversion
 
     def __str__(self) -> str:
@@ -52,7 +57,10 @@ class VolumeChange(NamedTuple):
 
 
 def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeChange], list[str]]:
-    """What the labels in the mounts of these services change, and notices about what they cannot."""
+    """Returns the updates that the labels in these services' mounts ask of existing volumes, and notices.
+
+    A notice names each volume that is larger than its label says, as a volume cannot shrink.
+    """
     wanted = {mount["Source"]: found for spec in specs for mount in _mounts(spec) if (found := _labelled(mount))}
     volumes = client.get("/pyswarm/volumes")["Volumes"] if wanted else []
     changes, notices = [], []
@@ -71,7 +79,10 @@ def volume_changes(client: Client, specs: Iterable[Spec]) -> tuple[list[VolumeCh
 
 
 def before_conversions(spec: Spec, changes: Iterable[VolumeChange]) -> Spec:
-    """The spec for the leader's check, which refuses a size for a volume that is still plain."""
+    """Returns the spec without the options of the volumes that are about to get their first size.
+
+    The leader checks this spec beforehand, and would refuse a size for a volume that has none yet.
+    """
     plain = {change.source for change in changes if change.is_conversion}
     if not plain:
         return spec
@@ -81,7 +92,7 @@ def before_conversions(spec: Spec, changes: Iterable[VolumeChange]) -> Spec:
 
 
 def update_volumes(client: Client, changes: Iterable[VolumeChange]) -> None:
-    """Returns when the volumes have their settings. Raises CliError."""
+    """Applies the changes one after the other, and waits until each volume has its settings. Raises CliError."""
     for change in changes:
         emit(f"Updating {change}")
         path = f"/pyswarm/volumes/{quote(change.volume['Name'], safe='')}/update"
@@ -99,12 +110,17 @@ def _mounts(spec: Spec) -> list[Spec]:
 
 
 def _labelled(mount: Spec) -> dict[str, str]:
+    """Returns the settings that a mount's volume labels ask for, by the setting's name."""
     labels = mount.get("VolumeOptions", {}).get("Labels", {}) if "Source" in mount else {}
     return {setting.name: labels[setting.label] for setting in SETTINGS if setting.label in labels}
 
 
 def _meant_by(source: str, volumes: Sequence[Volume]) -> Iterator[Volume]:
-    """Where services keep data in a volume, one of the same name on another host is a leftover."""
+    """Returns the volumes that a mount's source names. They are several if the source is a template with the slot.
+
+    If services keep data in a volume, an unused volume of the same name on another host is a leftover, and is left
+    out.
+    """
     pattern = "[0-9]+".join(map(re.escape, source.split(SLOT)))
     named = [volume for volume in volumes if re.fullmatch(pattern, volume["Name"])]
     claimed = {volume["Name"] for volume in named if volume["Pyswarm"]["Claims"]}
@@ -112,7 +128,10 @@ def _meant_by(source: str, volumes: Sequence[Volume]) -> Iterator[Volume]:
 
 
 def _settings_of(volume: Volume) -> VolumeSettings:
-    """The node's word on the size counts: the stored one is also what a volume has failed to grow to."""
+    """Returns a volume's present settings, with the size and file system that its node reports.
+
+    The stored size may be one to which the volume has failed to grow.
+    """
     about = volume["Pyswarm"]
     settings = msgspec.convert(about.get("Settings", {}), VolumeSettings)
     if (usage := about.get("Usage", {})).get("SizeBytes"):

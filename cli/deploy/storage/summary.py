@@ -1,4 +1,4 @@
-"""The line in which ``compose up`` says how a project's data is protected."""
+"""Prints the line in which ``compose up`` says which backups and standbys protect a project's data."""
 
 from __future__ import annotations
 
@@ -29,16 +29,20 @@ if TYPE_CHECKING:
 Json = Mapping[str, Any]
 
 _NO_COPY = "no copy on another host"
-#: By the value of the setting.
+#: The words for a volume's standby, by the value of its setting ``standby``.
 _STANDBYS = {"0": "", "1": "standby", "sync": "synchronous standby"}
 _MAX_NAMES = 5
-#: What each task fills in differently.
+#: Matches a placeholder in a volume's name, which each task fills in differently.
 _TEMPLATE = re.compile(r"\{\{.*?\}\}")
 
 
 def print_protection(client: Client, specs: Sequence[Json]) -> None:
-    """Prints the line, if the services have data."""
-    # The project is deployed, whatever becomes of these questions.
+    """Prints a line that says which backups and standbys the services' data has. Prints nothing if they have no
+    data.
+
+    Errors of the daemon are ignored.
+    """
+    # The project is deployed already, so a failure of these requests must not fail the command.
     with suppress(DaemonError):
         volumes: list[Volume] = []
         default_s = 0
@@ -52,6 +56,7 @@ def print_protection(client: Client, specs: Sequence[Json]) -> None:
 
 
 def _labelled(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
+    """Returns how the deployed services use the paths of their hosts, by path, as their ``PATHS_LABEL`` says."""
     names = [spec["Name"] for spec in specs if _written_paths(spec)]
     services = client.listed("services", {"name": names}) if names else []
     labels = (each["Spec"]["Labels"].get(PATHS_LABEL, "{}") for each in services if each["Spec"]["Name"] in names)
@@ -61,9 +66,14 @@ def _labelled(client: Client, specs: Sequence[Json]) -> dict[str, PathUse]:
 def protection_line(
     specs: Sequence[Json], volumes: Sequence[Volume], default_s: int, uses: Mapping[str, PathUse] | None = None
 ) -> str:
-    """``volumes`` are those of the services that exist by now, and ``default_s`` is the swarm's interval.
-    ``uses`` is what their labels say of paths. No host keeps one on a network file system, and they lack a link
-    that leads out of a recorded path."""
+    """Returns the line "Data: ...", which lists the services' volumes and written paths by their kind of
+    protection.
+
+    The result is empty if there is no data. ``volumes`` are the services' volumes that exist by now, and
+    ``default_s`` is the swarm's interval between backups. ``uses`` is what the services' labels say about paths. A
+    path on a network file system is not listed, as no host keeps it. A path that ``uses`` lacks counts as
+    unprotected even inside a recorded path, because a symbolic link leads out to it.
+    """
     kept = [*(path for path, use in (uses or {}).items() if use.share), *(volume["Name"] for volume in volumes)]
     paths = (path for spec in specs for path in _written_paths(spec))
     unrecorded = [
@@ -81,6 +91,7 @@ def protection_line(
 
 
 def _of_existing(volume: Volume) -> tuple[str, str]:
+    """Returns the name of an existing volume, and a phrase for its protection, such as "standby"."""
     extras = volume["Pyswarm"]
     settings, protection = extras.get("Settings", {}), extras.get("Protection", {})
     standby = _STANDBYS["sync" if settings.get("IsSynchronous") else str(settings.get("Standby", 0))]
@@ -103,7 +114,9 @@ def _may_be_too_large(volume: Volume) -> bool:
 
 
 def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int) -> Iterator[tuple[str, str]]:
-    """The volumes that no task has created yet."""
+    """Yields the name and the future protection of each volume that the specs mount, but that no task has created
+    yet.
+    """
     known = {volume["Name"] for volume in volumes}
     started = {claim["ServiceName"] for volume in volumes for claim in volume["Pyswarm"]["Claims"]}
     for spec in specs:
@@ -121,6 +134,7 @@ def _of_mounts(specs: Sequence[Json], volumes: Sequence[Volume], default_s: int)
 
 
 def _how(every_s: int, standby: str) -> str:
+    """Returns the phrase for a backup interval and a standby. Without either, it says that there is no copy."""
     backup = [f"backup every {interval_text(every_s)}"] if every_s else []
     return " and ".join(([standby] if standby else []) + backup) or _NO_COPY
 
@@ -139,6 +153,9 @@ def _host_path(mount: Json) -> str:
 
 
 def _is_local_volume(mount: Json) -> bool:
+    """Returns whether the mount is a named volume on the host's own disk, and does not stand for a path of the
+    host.
+    """
     driver = mount.get("VolumeOptions", {}).get("DriverConfig", {})
     is_named = mount.get("Type") == "volume" and bool(mount.get("Source"))
     return (

@@ -1,4 +1,6 @@
-"""Reads and writes the archives of volumes on this host, while their operation's progress is shown."""
+"""Reads and writes the archives of volumes on this machine, and transfers them while their operation's progress is
+shown.
+"""
 
 import os
 import sys
@@ -25,7 +27,10 @@ _ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 
 @contextmanager
 def archive_reader(path: str) -> Iterator[Callable[[int], bytes]]:
-    """Opens a tar archive, which may be compressed, and gives a function that reads so many bytes of it."""
+    """Opens a tar archive, or stdin for ``-``, and yields a function that reads a given number of bytes from it.
+
+    A compressed archive is decompressed, except that zstd is refused. Raises CliError.
+    """
     with ExitStack() as stack:
         with _reading(path):
             file = cast(BufferedReader, sys.stdin.buffer) if path == "-" else stack.enter_context(open(path, "rb"))
@@ -51,7 +56,11 @@ def _reading(path: str) -> Iterator[None]:
 
 @contextmanager
 def archive_writer(path: str) -> Iterator[Callable[[bytes], None]]:
-    """Gives a function that writes an archive. A file gets its name only if the block succeeds."""
+    """Opens a file for an archive, or stdout for ``-``, and yields a function that writes bytes to it.
+
+    A regular file is written under a temporary name, and is renamed only if the ``with`` block succeeds. Raises
+    CliError.
+    """
     if path == "-" and sys.stdout.isatty():
         raise UsageError("an archive cannot be written to a terminal: use -o FILE, or '|'")
     target = Path(path)
@@ -87,7 +96,10 @@ def _writing(path: str) -> Iterator[None]:
 
 
 def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> None:
-    """Receives the archive of a download, and compares its checksum."""
+    """Receives the archive that an operation produces, and passes its bytes to ``write``.
+
+    Raises CliError if the operation fails, or if the archive is truncated or has a wrong checksum.
+    """
     checksum = Checksum()
 
     def receive(other: Client, path: str, query: dict[str, str]) -> None:
@@ -106,11 +118,16 @@ def download(client: Client, operation: Any, write: Callable[[bytes], None]) -> 
 
 
 class TransferCutOff(CliError):
-    """An operation has failed, and its archive's way through the managers was interrupted, as by an election."""
+    """An operation has failed, and the transfer of its archive through the managers was interrupted, as by an
+    election.
+    """
 
 
 def again_if_cut_off(begin_and_upload: Callable[[], None]) -> None:
-    """Begins an operation again if its upload was cut off. An upload cannot be continued."""
+    """Calls ``begin_and_upload``, and retries if its upload was cut off, up to ``_UPLOAD_ATTEMPTS`` times in all.
+
+    Each attempt begins a new operation, because an upload cannot be resumed.
+    """
     for _ in range(_UPLOAD_ATTEMPTS - 1):
         try:
             return begin_and_upload()
@@ -120,7 +137,10 @@ def again_if_cut_off(begin_and_upload: Callable[[], None]) -> None:
 
 
 def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], bytes]) -> Any:
-    """Sends the archive of a restore or a sync, whose ``start`` was read. Returns the finished operation."""
+    """Uploads the archive of a restore or a sync, and returns the finished operation.
+
+    ``start`` are the first bytes, which were read already, and ``read`` returns the rest.
+    """
 
     def write_body(send: Callable[[bytes], None]) -> None:
         data = start
@@ -134,7 +154,12 @@ def upload(client: Client, operation: Any, start: bytes, read: Callable[[int], b
 def _while_following(
     client: Client, operation: Any, transfer: Callable[[Client, str, dict[str, str]], Any]
 ) -> Any:
-    """The operation says whether the transfer has succeeded, and why not, unless the reason is on this host."""
+    """Runs ``transfer`` in a thread while the operation's progress is shown, and returns the finished operation.
+
+    If the transfer fails for a reason on this machine, such as an unreadable file, that error is raised. Otherwise
+    the operation says whether the transfer has succeeded, and why not. If the user stops following, the operation
+    is cancelled.
+    """
     errors: list[CliError] = []
     was_cut_off = Event()
 

@@ -25,7 +25,7 @@ from pyswarm.common.docker.ownership import COMPOSE_PROJECT_LABEL
 from pyswarm.common.docker.traefik import NETWORK_LABEL, is_routed, traefik_labels
 from pyswarm.common.text import escaped
 
-#: The network that leads out of a host. Unlike a bridge, an overlay network does not.
+#: The network for the egress of containers. Unlike a bridge, an overlay network gives a container no egress.
 _EGRESS = "docker_gwbridge"
 
 
@@ -49,7 +49,11 @@ def _neighbours(host: ForeignHost, project: str, networks: Collection[str]) -> l
 
 
 def require_replaceable(host: ForeignHost, project: str, bridges: Sequence[Mapping[str, Any]]) -> None:
-    """Raises CliError unless the ``bridges``, as a move records them, can be replaced now."""
+    """Raises CliError unless the host's ``bridges`` can be replaced by overlay networks now.
+
+    They cannot while they belong to another project that has containers, or while containers outside the project
+    run on them. ``bridges`` are in the form in which a move records them.
+    """
     present = {network.name: network for network in host.networks}
     names = sorted(present.keys() & {bridge["Name"] for bridge in bridges})
     for name in names:
@@ -67,7 +71,10 @@ def require_replaceable(host: ForeignHost, project: str, bridges: Sequence[Mappi
 
 
 def _stop_commands(containers: Sequence[ForeignContainer]) -> list[str]:
-    """Returns commands that stop the containers from any directory. Docker Compose 1 would need their files."""
+    """Returns the commands with which the user can stop the containers from any directory.
+
+    Containers of Docker Compose 1 get ``docker stop``, as that release would need the project's files.
+    """
     projects, names = set(), set()
     for container in containers:
         if container.project and not is_of_compose_1(container):
@@ -81,7 +88,11 @@ def _stop_commands(containers: Sequence[ForeignContainer]) -> list[str]:
 
 
 class SharedBridges:
-    """The networks of a move that other containers use too. All methods raise CliError."""
+    """Replaces the bridges that a moving project shares with other containers by overlay networks, and undoes that
+    on failure.
+
+    All methods raise CliError.
+    """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> None:
         self._client, self._project, self._move, self._hosts = client, project.name, move, hosts
@@ -94,7 +105,9 @@ class SharedBridges:
         self._converted = external_names(project) - self.external
 
     def plan_lines(self) -> Iterator[str]:
-        """Yields the lines of the plan about these networks."""
+        """Yields the lines of the move's plan that say what happens to the shared networks, and to other
+        containers on them.
+        """
         for name, bridge in sorted(self._bridges.items()):
             if name in self.external:
                 subnets = ", ".join(pool["Subnet"] for pool in bridge.get("IPAM", {}).get("Config") or ())
@@ -143,8 +156,11 @@ class SharedBridges:
                 self._attach(container.id, container.name, network, settings)
 
     def revert(self) -> None:
-        """Removes the overlay networks that ``convert`` has created, and connects the project's containers to
-        those that existed before. Call it after a failure, before the bridges are created again."""
+        """Removes the overlay networks that ``convert`` has created, and reconnects the old containers to earlier
+        overlay networks.
+
+        Call it after a failure, before the bridges are created again.
+        """
         for overlay in filter(None, map(self._overlay, sorted(self.external))):
             if (overlay["Labels"] or {}).get(MOVED_IN_LABEL) == self._project:
                 self._client.delete(f"/networks/{overlay['Id']}")
@@ -153,8 +169,11 @@ class SharedBridges:
                 self._attach(container.id, container.name, name, container.networks[name])
 
     def reconnect_others(self) -> None:
-        """Connects the other stopped containers to the bridges that were created again. A container remembers the
-        IDs of its networks, and could not start otherwise."""
+        """Connects the stopped containers outside the project to the bridges that were created again after a
+        failed move.
+
+        A container remembers the IDs of its networks, and could not start otherwise.
+        """
         for container, network, settings in self._stopped_neighbours():
             self._disconnect(container.id, network)
             body = {"Container": container.id, "EndpointConfig": settings}
@@ -164,8 +183,12 @@ class SharedBridges:
                 warn(None, [escaped(text)])
 
     def _attach(self, container_id: str, container_name: str, network: str, settings: Mapping[str, Any]) -> None:
-        """Connects a container to an overlay network. Only the gateway of the container's host can do that, so
-        from elsewhere this prints the command. A fixed address was in the bridge's subnet, and is dropped."""
+        """Connects a container to an overlay network, and to the egress network if it needs that.
+
+        Only the gateway of the container's host can connect it to an overlay network. So on another host, and
+        after an error, this prints the command for the user. A fixed address was in the bridge's subnet, and is
+        dropped.
+        """
         aliases, reason = sorted(set(settings.get("Aliases") or ())), ""
         inspected = self._engine.inspect_container(container_id)
         connected, labels = inspected["NetworkSettings"]["Networks"] or {}, inspected["Config"]["Labels"] or {}
@@ -191,7 +214,9 @@ class SharedBridges:
         warn(None, [escaped(f"{container_name} is not on the network {network}{reason}: {remedy}")])
 
     def _stopped_neighbours(self) -> Iterator[tuple[ForeignContainer, str, Mapping[str, Any]]]:
-        """Yields each stopped container of others on the move's bridges, with the bridge and its settings."""
+        """Yields each stopped container outside the project that is on a bridge of the move, with that bridge's
+        name and the container's settings on it.
+        """
         for container in _neighbours(self._server, self._project, self._bridges):
             inspected = self._engine.inspect_container(container.id)
             if not inspected["State"]["Running"]:

@@ -23,7 +23,7 @@ from pyswarm.common.docker.foreign import COMPOSE_SERVICE_LABEL
 from pyswarm.common.docker.ownership import is_own_network
 from pyswarm.common.text import escaped
 
-#: Longer than any ``stop_grace_period``, which the engine applies.
+#: How long to wait for a container to stop. It is longer than any ``stop_grace_period``, which the engine applies.
 _STOP_TIMEOUT_S = 24 * 3600.0
 _MAX_STOPPING = 16
 _BRIDGE_FIELDS = ("Name", "Driver", "EnableIPv6", "IPAM", "Internal", "Attachable", "Options", "Labels")
@@ -31,7 +31,7 @@ _ENDPOINT_FIELDS = ("Aliases", "IPAMConfig", "Links", "DriverOpts", "GwPriority"
 
 
 def remember_container(project: Project, inspected: Mapping[str, Any]) -> OldContainer:
-    """Returns what the way back needs to know of a container."""
+    """Returns the state and settings of an inspected container that are needed to restore it if the move fails."""
     service = inspected["Config"]["Labels"].get(COMPOSE_SERVICE_LABEL, "")
     fixed_macs = _mac_addresses_in_files(project, service)
     networks = {}
@@ -74,7 +74,7 @@ def endpoint_config(inspected: Mapping[str, Any], network: str) -> dict[str, Any
 
 
 def remember_bridge(inspected: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the request that creates a network again."""
+    """Returns the body of the request that creates an inspected network again, with the same settings."""
     request = _picked(inspected, _BRIDGE_FIELDS)
     if inspected.get("EnableIPv4") is False:
         request["EnableIPv4"] = False
@@ -86,7 +86,11 @@ def _picked(given: Mapping[str, Any], fields: Iterable[str]) -> dict[str, Any]:
 
 
 class OldProject:
-    """The containers and bridges of a move, on their server. All methods raise CliError."""
+    """Stops, restores or removes the containers that Docker Compose has made for a moving project, on their
+    server.
+
+    Restoring also creates their bridges again. All methods raise CliError.
+    """
 
     def __init__(self, client: Client, project: Project, move: MoveInRecord) -> None:
         self._client, self._move = client, move
@@ -94,7 +98,10 @@ class OldProject:
         self._start_order = _in_start_order(project, move.containers)
 
     def stop(self) -> None:
-        """Stops the containers, and keeps a reboot from starting them. Those that depend on others stop first."""
+        """Stops the containers, and turns off their restart policies so that a reboot does not start them.
+
+        A container stops before the containers that it depends on.
+        """
         for container in self._move.containers:
             if container.restart_policy.get("Name") not in ("", "no"):
                 self._engine.post(f"/containers/{container.id}/update", {"RestartPolicy": {"Name": "no"}})
@@ -110,8 +117,11 @@ class OldProject:
             NodeEngine(patient_client, self._move.node_id).post(f"/containers/{container.id}/stop")
 
     def restore(self) -> None:
-        """Gives the containers their networks and settings back, and starts those that ran. A container that fails
-        does not keep the others from starting."""
+        """Creates the bridges again, gives the containers their networks and settings back, and starts the
+        containers that ran.
+
+        A container that fails does not keep the other containers from starting.
+        """
         bridge_ids = {bridge["Name"]: self._restore_bridge(bridge) for bridge in self._move.bridges}
         engine_api = self._engine.get("/version")["ApiVersion"]
         replaced_ids: list[str] = []
@@ -125,8 +135,8 @@ class OldProject:
                     errors.append(f"{container.name}: {exc}")
         if errors:
             raise CliError("; ".join(errors))
-        # This comes last, because a repeated way back finds the replacements through the old containers. It
-        # finds those of sidecars through their owners, so the sidecars go first.
+        # The replaced containers are removed last, because a repeated restore finds the replacements through them.
+        # It finds the replacements of sidecars through their owners, so the sidecars are removed first.
         for container_id in reversed(replaced_ids):
             self._engine.delete(f"/containers/{container_id}", v="0")
 
@@ -144,7 +154,10 @@ class OldProject:
     def _restore_container(
         self, container: OldContainer, bridge_ids: Mapping[str, str], engine_api: str, replaced_ids: Sequence[str]
     ) -> str:
-        """Restores a container, and returns the ID or name of the container that has its place afterwards."""
+        """Gives a container its networks and restart policy back, and starts it if it ran before the move.
+
+        Returns the container's ID, or the name of its replacement if it had to be created again.
+        """
         inspected = self._engine.get(f"/containers/{container.id}/json")
         stale_networks = _stale_networks(container, inspected, bridge_ids)
         restored = container.id
@@ -192,7 +205,9 @@ class OldProject:
         return container.name
 
     def remove(self) -> None:
-        """Removes the containers, also one that a cron job has started again. Their volumes stay."""
+        """Removes the old containers, even if they run again, as after a cron job has started one. Their volumes
+        stay.
+        """
         for container in self._move.containers:
             with _unless_status(HTTPStatus.NOT_FOUND):
                 self._engine.delete(f"/containers/{container.id}", v="0", force="1")

@@ -1,6 +1,6 @@
-"""Describes the container that replaces an old one on the way back to Docker Compose. Pure.
+"""Describes the container that replaces an old container when a failed move returns to Docker Compose. Pure.
 
-The way back connects the old containers to their new bridges. Engines from 25.0 to 29.2 keep a fixed MAC address
+The return connects the old containers to their new bridges. Engines from 25.0 to 29.2 keep a fixed MAC address
 with the connection, and accept one only when a container is created. There, a container with such an address is
 created again with all its settings and volumes, and so are the containers that use its network.
 """

@@ -1,4 +1,4 @@
-"""Returns a project whose move is not finished to Docker Compose. Each step may be repeated."""
+"""Undoes a move that is not finished, so that Docker Compose has the project again. Each step may be repeated."""
 
 from collections.abc import Mapping, Sequence
 
@@ -19,9 +19,9 @@ from pyswarm.common.docker.recorded_paths import is_within
 
 
 def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequence[ForeignHost]) -> str:
-    """Restores the old containers and their networks, and returns a line about the outcome. Raises CliError.
+    """Undoes a move: restores the old containers and their networks, and deletes the record of the move.
 
-    Call it once the project's services are removed.
+    Returns a line about the outcome. Call it once the project's services are removed. Raises CliError.
     """
     name, server = project.name, next(host for host in hosts if host.id == move.node_id)
     _require_tasks_ended(client, name, server, {host.id: host.hostname for host in hosts})
@@ -39,7 +39,10 @@ def go_back(client: Client, project: Project, move: MoveInRecord, hosts: Sequenc
 
 
 def has_left(client: Client, project: str, server: ForeignHost) -> bool:
-    """Returns whether the swarm has data of the old containers on another host by now, as after a failover."""
+    """Returns whether the project's services now keep data of the old containers on another host than the server.
+
+    That happens after a failover, for example.
+    """
     containers = [container for container in server.containers if container.project == project]
     sources = {mount.source for container in containers for mount in container.mounts}
     return any(

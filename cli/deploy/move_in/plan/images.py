@@ -17,12 +17,16 @@ from pyswarm.common.docker.image import repository_of, with_tag
 from pyswarm.common.text import escaped
 
 _POLL_S = 0.2
-#: Leaves room for the image's id in the 128 characters of a tag.
+#: How much of the old tag a new tag keeps. It leaves room for the image's ID in the 128 characters of a tag.
 _MAX_TAG_CHARS = 100
 
 
 class Pin(NamedTuple):
-    """The ``name`` under which a service runs the old host's image ``image_id``. ``is_new``: it is a new tag."""
+    """The image that a service keeps when it moves in: its ID on the old host, and the ``name`` under which the
+    service runs it.
+
+    ``is_new`` says that the name is a tag that the move must still create.
+    """
 
     image_id: str
     name: str
@@ -32,8 +36,12 @@ class Pin(NamedTuple):
 def choose_pin(
     registries: ImageResolver, name: str, image: Mapping[str, Any], node_id: str, everywhere: list[Any]
 ) -> Pin:
-    """A digest that its registry gives the swarm; else the name in the files, if it means this image on every
-    host; else a tag of its own. ``image`` is as its engine inspects it. ``everywhere`` are all hosts' images."""
+    """Returns the name under which a service runs exactly the image of its old container.
+
+    The first choice is a digest that the image's registry gives the swarm. The second is the name in the files, if
+    the image is from no registry and the name means this image on every host that has it. The last is a new tag.
+    ``image`` is as its engine inspects it, and the last argument lists the images of all hosts.
+    """
     name, digests = with_tag(name), image.get("RepoDigests") or ()
     if "@" in name and any(each.endswith(name[name.index("@") :]) for each in digests):
         return Pin(image["Id"], name)
@@ -53,8 +61,11 @@ def choose_pin(
 
 
 def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
-    """``pins`` are by the services' names in the swarm. A digest lasts as any other does. A tag of its own lasts
-    until the next ``up``, which must see a new image under the file's name."""
+    """Returns the translation with each pinned image in the spec of its service.
+
+    ``pins`` are by the services' names in the swarm. A pinned digest lasts as long as any other digest does. A new
+    tag lasts until the next ``up``, which must see a new image under the name in the files.
+    """
 
     def pinned(spec: dict[str, Any]) -> dict[str, Any]:
         if (pin := pins.get(spec["Name"])) is None:
@@ -74,15 +85,17 @@ def with_pins(translation: Translation, pins: Mapping[str, Pin]) -> Translation:
 
 
 def name_images(engine: NodeEngine, pins: Mapping[str, Pin]) -> None:
-    """Gives the old host's images their new tags."""
+    """Creates the pins' new tags on the old host's engine."""
     for pin in {pin for pin in pins.values() if pin.is_new}:
         repository, _, tag = pin.name.rpartition(":")
         engine.post(f"/images/{pin.image_id}/tag", repo=repository, tag=tag)
 
 
 def spread_image(client: Client, name: str) -> None:
-    """Has every host get the image now, so that no task waits for it while the project is down. A host that fails
-    gets it when it has a task."""
+    """Has every host pull or receive the image now, so that no task waits for it while the project is down.
+
+    A host on which that fails gets the image when it has a task.
+    """
     note(f"Bringing {name.partition('@')[0]} to all hosts")
     if "@" in name:
         for node in client.listed("nodes"):

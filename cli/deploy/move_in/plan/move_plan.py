@@ -30,7 +30,9 @@ class AnonymousVolume(NamedTuple):
 
 
 class MeshPort(NamedTuple):
-    """A port that opens on every host. Its ``number`` is 0 if the swarm chooses it."""
+    """A port of a service that the routing mesh opens on every host. Its ``number`` is 0 if the swarm chooses
+    it.
+    """
 
     service: str
     protocol: str
@@ -38,7 +40,9 @@ class MeshPort(NamedTuple):
 
 
 class MovePlan(NamedTuple):
-    """What a move will do."""
+    """The plan for moving a project in from Docker Compose: the services to deploy, their images, and the volumes
+    to record.
+    """
 
     found: FoundProject
     #: The project to deploy. It does not build the images that the move keeps.
@@ -52,7 +56,9 @@ class MovePlan(NamedTuple):
 
     @property
     def old_ports(self) -> frozenset[tuple[str, int]]:
-        """The protocols and ports that the old containers publish. Of a range, a service takes the first port."""
+        """The protocols and ports that the old containers publish. A range counts as its first port, which a
+        service takes.
+        """
         ports = set()
         for container in self.found.containers:
             for protocol, port_range in requested_ports(container.inspected):
@@ -80,8 +86,10 @@ class MovePlan(NamedTuple):
 
 
 def plan_move(client: Client, found: FoundProject, project: Project, translation: Translation) -> MovePlan:
-    """Returns the plan for a ``project`` whose mounts point at the server's data. Changes nothing, and raises
-    CliError if the project cannot move in."""
+    """Returns the plan for moving a project in. The mounts of ``project`` must point at the server's data already.
+
+    It changes nothing, and raises CliError if the project cannot move in.
+    """
     require_no_writers(found.hosts, query_of(translation), project.model["services"])
     require_replaceable(found.server, project.name, found.move.bridges)
     all_images, registries = client.get("/pyswarm/images")["Images"], ImageResolver(client)
@@ -105,7 +113,9 @@ def plan_move(client: Client, found: FoundProject, project: Project, translation
 
 
 def leading_containers(project: Project, found: FoundProject) -> dict[str, ServiceContainer]:
-    """Returns one container for each service that is started and has any. A running container is preferred."""
+    """Returns one old container for each active service that has any, by the service's key. A running container is
+    preferred.
+    """
     leading = {}
     for container in sorted(found.containers, key=lambda container: container.listed.is_running):
         if container.service in project.model["services"]:
@@ -114,8 +124,10 @@ def leading_containers(project: Project, found: FoundProject) -> dict[str, Servi
 
 
 def _require_free_ports(plan: MovePlan) -> None:
-    """Raises CliError if another host uses a port that is to open on every host. The leader could check the old
-    containers' ports only after they have stopped."""
+    """Raises CliError if a program on another host listens on a port that the project will open on every host.
+
+    The leader could check the old containers' ports only after they have stopped.
+    """
     opened = {(port.protocol, port.number) for port in plan.mesh_ports} & plan.old_ports
     for host in plan.found.hosts:
         for protocol, number in sorted(opened):
@@ -144,7 +156,11 @@ def _unrecorded_volumes(client: Client, found: FoundProject, translation: Transl
 
 
 def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[AnonymousVolume]:
-    """Yields the volumes of images with their slots, which are numbered without the containers' gaps."""
+    """Yields each anonymous volume that an old container has for a ``VOLUME`` of its image, with the slot that
+    gets it.
+
+    Slots are numbered from 1, even if the containers' numbers have gaps. Services that are caches are left out.
+    """
     specs = {spec["Name"]: spec for spec in translation.stack.services}
     counts: Counter[str] = Counter()
     for container in sorted(found.containers, key=lambda container: container.number):
@@ -159,7 +175,11 @@ def _image_volumes(found: FoundProject, translation: Translation) -> Iterator[An
 
 
 def prepare(client: Client, plan: MovePlan) -> None:
-    """Records the volumes on the server, and brings images to the hosts on which their services may start."""
+    """Does the part of a move that needs no downtime: records the server's volumes, tags its images, and
+    distributes them.
+
+    Only the images of services without data are brought to the other hosts.
+    """
     node_id, stack = plan.found.server.id, plan.project.name
     for name in plan.unrecorded_volumes:
         client.post(f"/pyswarm/volumes/{quote(name, safe='')}/adopt", node=node_id)

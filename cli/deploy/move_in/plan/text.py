@@ -40,7 +40,7 @@ def section(heading: str, lines: Iterable[str]) -> list[str]:
 
 
 def plan_lines(plan: MovePlan) -> Iterator[str]:
-    """Yields what becomes of the project's containers, data and ports."""
+    """Yields the lines of the plan that say what becomes of the project's containers, data and ports."""
     found, hostname = plan.found, plan.found.server.hostname
     verb = "goes on moving" if found.is_resumed else "moves"
     yield f"The project {plan.project.name} {verb} in from Docker Compose on {hostname}."
@@ -67,6 +67,7 @@ def _is_failing(container: ServiceContainer) -> bool:
 
 
 def _kept_data(plan: MovePlan) -> Iterator[str]:
+    """Yields a line for each path and volume that stays where it is on the server."""
     found, hostname = plan.found, plan.found.server.hostname
     for portable, path in sorted(found.move.paths.items()):
         yield f"{on_host(hostname, path)}, as {portable}"
@@ -85,7 +86,9 @@ def _kept_data(plan: MovePlan) -> Iterator[str]:
 
 
 def _copies(plan: MovePlan) -> Iterator[str]:
-    """Yields a line for each path, secret and config that the services no longer see live."""
+    """Yields a line for each path, secret and config of which the services get a copy, in place of the server's
+    own files.
+    """
     project, found = plan.project, plan.found
     for portable, path in sorted(found.move.copied_paths.items()):
         users = set()
@@ -106,7 +109,8 @@ def _copies(plan: MovePlan) -> Iterator[str]:
 
 
 def difference_lines(plan: MovePlan, placed_specs: Sequence[Spec], lacking_commands: Iterable[str]) -> list[str]:
-    """Returns the other differences between the project under Docker Compose and in the swarm.
+    """Returns the lines of the plan that say how the project behaves differently in the swarm than under Docker
+    Compose.
 
     ``placed_specs`` are the services as they will be created, and ``lacking_commands`` are the commands of Docker
     Compose that ``pyswarm compose`` does not have.
@@ -176,7 +180,9 @@ def _replica_changes(
 
 
 def _host_changes(plan: MovePlan, key: str, spec: Spec) -> Iterator[str]:
-    """Yields what changes for a service that no data holds to the server."""
+    """Yields the plan's texts on where a service without data on the server will run. Yields nothing with a single
+    host.
+    """
     if spec["Name"] in plan.services_with_data or HOST_LABEL in spec["Labels"] or len(plan.found.hosts) == 1:
         return
     if PORT_HOST_LABEL in spec["Labels"]:
@@ -247,7 +253,10 @@ def _port_changes(plan: MovePlan, container: ServiceContainer, spec: Spec) -> It
 
 
 def _replaced_on_failure(plan: MovePlan) -> list[str]:
-    """Returns the names of the containers that the way back would have to create again."""
+    """Returns the names of the containers that would have to be created again if the move fails.
+
+    These are the containers that would lose a fixed MAC address, and the containers that use their network.
+    """
     found = plan.found
     bridges = {bridge["Name"] for bridge in found.move.bridges}
     replaced = {

@@ -14,12 +14,15 @@ from pyswarm.cli.shared.errors import DaemonError
 from pyswarm.common.docker.secret_archives import check_size
 from pyswarm.common.errors import InvalidArgument
 
-#: By relative name, the content of each file and the target of each link. A single file has the empty name.
+#: The content of each file and the target of each link, by relative name. A single file has the empty name.
 Files = dict[str, bytes]
 
 
 def local_files(top: str) -> Files | None:
-    """None if they are missing, cannot be read, or are more than a service can be sent."""
+    """Returns the contents of the files and links at or below ``top`` on this machine.
+
+    Returns None if they are missing, cannot be read, or are too many or too large to send to a service.
+    """
     files: Files = {}
     size_bytes = 0
     try:
@@ -38,7 +41,11 @@ def local_files(top: str) -> Files | None:
 
 
 def container_files(client: Client, node_id: str, container_id: str, top: str) -> Files | None:
-    """Likewise. The rest of a tree that is too large is not fetched."""
+    """Returns the contents of the files and links at or below ``top`` in a container.
+
+    Returns None if they are missing, cannot be read, or are too many or too large to send to a service. The rest
+    of a tree that is too large is not fetched.
+    """
     files: Files = {}
     size_bytes = 0
     with closing(client.another()) as own:
@@ -61,6 +68,8 @@ def container_files(client: Client, node_id: str, container_id: str, top: str) -
 
 
 class _Stream(io.RawIOBase):
+    """A readable file that gets its bytes from a function."""
+
     def __init__(self, read: Callable[[int], bytes]) -> None:
         self._read = read
 

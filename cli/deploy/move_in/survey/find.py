@@ -56,9 +56,11 @@ class FoundProject(NamedTuple):
 def find_project(
     client: Client, project: Project, live_spellings: Sequence[str] = ()
 ) -> FoundProject | MoveInRecord:
-    """Returns the project that is to move in. If it has moved in already, returns the record of that move.
+    """Finds the project's containers of Docker Compose on the hosts, checks them against the files, and returns
+    what was found.
 
-    ``live_spellings`` are the paths of ``--keep-live``. Raises CliError if the project cannot move in.
+    If the project has moved in already, returns the record of that move instead. ``live_spellings`` are the paths
+    of ``--keep-live``. Raises CliError if the project cannot move in.
     """
     swarm = swarm_if_admin(client)
     if swarm is None:
@@ -116,7 +118,8 @@ def _new_record(
     interrupted: MoveInRecord | None,
     live_spellings: Sequence[str],
 ) -> MoveInRecord:
-    """Returns the record of the move. ``inspected`` are all of the project's containers, by their ID.
+    """Builds the record of the move from what the server has. ``inspected`` are all of the project's containers,
+    by their ID.
 
     An interrupted move has changed containers and removed networks, so its record wins over what the server shows.
     """
@@ -150,8 +153,12 @@ def _new_record(
 
 
 def _is_over(move: MoveInRecord, hosts: list[ForeignHost], by_host: _ContainersByHost) -> bool:
-    """Returns whether there is nothing to go back to: the move has succeeded, or a user has removed the old
-    containers. Raises CliError if that is not known."""
+    """Returns whether a recorded move leaves nothing to do: it has finished, or a user has removed the old
+    containers.
+
+    A finished move does not count if Docker Compose has made new containers since. Raises CliError if the server
+    of an unfinished move does not answer.
+    """
     if move.is_finished:
         present_ids = {container.id for containers in by_host.values() for container in containers}
         return present_ids <= {container.id for container in move.containers}
@@ -187,7 +194,9 @@ def _only_server(project: str, hosts: list[ForeignHost], by_host: _ContainersByH
 
 
 def _require_no_half_replaced(interrupted: MoveInRecord, containers: Sequence[ForeignContainer]) -> None:
-    """Raises CliError if the way back was interrupted while it replaced a container, which then exists twice."""
+    """Raises CliError if the return to Docker Compose was interrupted while it replaced a container, which may
+    then exist twice.
+    """
     names = {container.id: container.name for container in interrupted.containers}
     for container in containers:
         if names.get(container.id, container.name) != container.name:
@@ -197,8 +206,11 @@ def _require_no_half_replaced(interrupted: MoveInRecord, containers: Sequence[Fo
 def _of_defined_services(
     project: Project, server: ForeignHost, containers: list[ForeignContainer]
 ) -> Iterator[ForeignContainer]:
-    """Yields the containers of the services in the files. Raises CliError if another container of the project
-    runs: that of ``docker compose run``, or that of a service which the move would not start."""
+    """Yields the containers that belong to services in the files.
+
+    Raises CliError if a container of the project runs that no service would replace: a container of ``docker
+    compose run``, or of a service that the move would not start.
+    """
     for container in containers:
         is_one_off = container.labels.get(COMPOSE_ONE_OFF_LABEL) == "True"
         if container.is_running and (is_one_off or container.service not in project.model["services"]):
@@ -220,10 +232,11 @@ def _service_container(
     container: ForeignContainer,
     inspected: Mapping[str, Any],
 ) -> ServiceContainer:
-    """Finds the container's image and matches its mounts. Raises CliError if the service has no image.
+    """Returns an old container with its image, and with its mounts matched to those in the files.
 
     With containerd's image store, a new build deletes the image of a running container. The service then starts
-    with the image that has its name now, as it would at the next ``up`` of Docker Compose.
+    with the image that has its name now, as it would at the next ``up`` of Docker Compose. Raises CliError if an
+    active service has no image at all.
     """
     image_name = inspected["Config"]["Image"]
     image = _first_image(engine, (inspected["Image"], image_name, project.image_of(container.service)))
@@ -287,7 +300,9 @@ def _require_same_files(
 
 
 def _has_dollar_sign(containers: Sequence[ServiceContainer]) -> bool:
-    """Returns whether a variable of the containers has a ``$``, which later releases take for a reference."""
+    """Returns whether a variable of the containers has a ``$``, which Docker Compose 2 and later take for a
+    reference.
+    """
     return any("$" in text for container in containers for text in container.inspected["Config"].get("Env") or ())
 
 

@@ -18,7 +18,9 @@ Aliases = dict[str, dict[str, tuple[str, ...]]]
 
 
 def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Aliases:
-    """Returns the names that the services have to keep."""
+    """Returns the DNS names that the old containers have and the files do not give them, which their services keep
+    as aliases.
+    """
     aliases: Aliases = {}
     for (service, network), names in sorted(_extra_names(project, containers).items()):
         if valid_names := sorted(filter(_is_valid_alias, names)):
@@ -27,8 +29,10 @@ def find_aliases(project: Project, containers: Sequence[ServiceContainer]) -> Al
 
 
 def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iterator[tuple[str, str]]:
-    """Yields each service and name that cannot be kept: a name that is no valid alias, and the name under which
-    the service has a link to a container of another project."""
+    """Yields a service and a DNS name for each name that stops resolving after the move.
+
+    Such a name is not a valid alias, or is the alias of the service's link to a container of another project.
+    """
     for (service, _), names in sorted(_extra_names(project, containers).items()):
         for name in sorted(names):
             if not _is_valid_alias(name):
@@ -42,7 +46,9 @@ def lost_names(project: Project, containers: Sequence[ServiceContainer]) -> Iter
 
 
 def _extra_names(project: Project, containers: Sequence[ServiceContainer]) -> dict[tuple[str, str], set[str]]:
-    """Returns the names that the files do not give, by service and network."""
+    """Returns the DNS names that the old containers have and the files do not give them, by service and
+    network.
+    """
     services = {container.listed.name: container.service for container in containers}
     names: dict[tuple[str, str], set[str]] = defaultdict(set)
     for container in containers:
@@ -58,7 +64,9 @@ def _extra_names(project: Project, containers: Sequence[ServiceContainer]) -> di
 
 
 def _names_in_files(project: Project, key: str) -> set[str]:
-    """Returns the names that the files give a service. They are not recorded, so that an edit can remove them."""
+    """Returns the DNS names that the files give a service. They are not recorded, so that an edit can remove
+    them.
+    """
     service = project.all_services[key]
     names = {key, service.get("container_name", key)}
     for settings in service.get("networks", {}).values():

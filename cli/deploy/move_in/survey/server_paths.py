@@ -36,8 +36,12 @@ _MAX_SUGGESTED = 10
 
 
 class ServerPaths(NamedTuple):
-    """The decision. ``kept`` and ``copied`` are the server's paths, by their spelling such as ``./data``. ``live``
-    are those of the kept paths that are only read."""
+    """The decision on which relative paths stay the server's paths (``kept``), and which become copies
+    (``copied``).
+
+    Both map a spelling such as ``./data`` to the path on the server. ``live`` are the kept paths on the server
+    that services only read.
+    """
 
     kept: dict[str, str]
     copied: dict[str, str]
@@ -53,8 +57,12 @@ def choose_paths(
     directory: str,
     must_stay: Collection[str],
 ) -> ServerPaths:
-    """Applies the rules to the containers' mounts. ``directory`` is the project's on the server, and ``must_stay``
-    are the spellings of paths that are not to be copied. Raises CliError."""
+    """Returns which of the project's relative paths stay the server's paths, and which become copies that ``up``
+    sends.
+
+    ``directory`` is the project's directory on the server, and ``must_stay`` are the spellings of paths that are
+    not to be copied. Raises CliError.
+    """
     mounts = [mount for container in containers for mount in container.mounts.relative]
     _require_one_source(mounts, server)
     staying = {mount.local_path: mount for mount in mounts if not mount.can_be_sent or mount.portable in must_stay}
@@ -74,6 +82,7 @@ def choose_paths(
 
 
 def _require_one_source(mounts: Sequence[RelativeMount], server: ForeignHost) -> None:
+    """Raises CliError if the containers have different paths of the server for the same relative path."""
     sources: dict[str, str] = {}
     for mount in mounts:
         if sources.setdefault(mount.portable, mount.server_path) != mount.server_path:
@@ -93,7 +102,11 @@ def _has_same_files(client: Client, server: ForeignHost, mount: RelativeMount) -
 def _paths_without_container(
     client: Client, project: Project, server: ForeignHost, containers: Sequence[ServiceContainer], directory: str
 ) -> dict[str, str]:
-    """Returns the server's written paths of services that have no container, such as those of another profile."""
+    """Returns the server's paths with data that belong to writable relative mounts of services without a
+    container.
+
+    Such a service may be of another profile. The result is by spelling, such as ``./data``.
+    """
     with_container = {container.service for container in containers}
     paths = {}
     for service, mount, portable in _relative_mounts(project):
@@ -151,8 +164,11 @@ def live_spellings(project: Project, arguments: Sequence[str]) -> list[str]:
 def with_live_paths(
     client: Client, move: MoveInRecord, spellings: Sequence[str]
 ) -> tuple[MoveInRecord, list[str]]:
-    """Returns the record in which these copies are the server's live paths, and a line for the plan about each
-    path that changes. Raises CliError unless the server has the paths."""
+    """Returns the record with these relative paths turned from copies into live paths of the server, as
+    ``--keep-live`` asks.
+
+    Also returns a line for the plan about each path that changes. Raises CliError unless the server has the paths.
+    """
     added = {}
     for spelling in spellings:
         if any(is_within(spelling, kept) for kept in move.paths):

@@ -15,13 +15,17 @@ from pyswarm.cli.deploy.move_in.old_container import ServiceContainer, environme
 from pyswarm.common.docker.image import with_tag
 
 _ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - nothing is bound
-#: Docker Compose 1 adds this when it recreates a container that has an anonymous volume. Only the first Docker
-#: Swarm read it.
+#: The variable that Docker Compose 1 adds when it recreates a container that has an anonymous volume. Only the
+#: first Docker Swarm read it.
 _AFFINITY_VARIABLE = "affinity:container"
 
 
 def differing_variables(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the names of the variables that differ, and a phrase for each differing key that has variables."""
+    """Returns the names of the environment variables that differ between the files and the container.
+
+    It adds a phrase such as "those in its command" for each other key that differs and is written with ``${...}``.
+    Variables that differ only because the service gets another image are left out.
+    """
     in_files = project.model["services"][container.service].get("environment", {})
     in_image = environment_of(container.image.get("Config"))
     differing = []
@@ -36,7 +40,9 @@ def differing_variables(project: Project, container: ServiceContainer) -> list[s
 
 
 def edited_keys(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the service's keys that have been edited since the container was made."""
+    """Returns the service's keys, such as ``command``, that differ from its container and use no variables, and so
+    were edited.
+    """
     keys = _differing_keys(project, container)
     return [key for key in keys if not _has_variables(project.position("services", container.service, key))]
 
@@ -47,7 +53,9 @@ def variables_of_new_image(project: Project, container: ServiceContainer) -> lis
 
 
 def _changing_variables(project: Project, container: ServiceContainer) -> list[str]:
-    """Returns the names of the variables that would have another value in the service's tasks."""
+    """Returns the names of the environment variables that would have another value in the service's tasks than in
+    the container.
+    """
     config = container.inspected["Config"]
     in_files = project.model["services"][container.service].get("environment", {})
     with_value = {name: value for name, value in in_files.items() if value is not None}
@@ -84,6 +92,7 @@ def _bindings(ports: Iterable[Mapping[str, Any]]) -> set[tuple[str, str]]:
 
 
 def _bindings_of(inspected: Mapping[str, Any]) -> set[tuple[str, str]]:
+    """Returns the host's address and port for each port binding of an inspected container."""
     ports = []
     for bindings in (inspected["HostConfig"].get("PortBindings") or {}).values():
         for binding in bindings or ():
@@ -92,5 +101,6 @@ def _bindings_of(inspected: Mapping[str, Any]) -> set[tuple[str, str]]:
 
 
 def _has_variables(value: Value) -> bool:
+    """Returns whether a variable was substituted anywhere in this value of the Compose file."""
     members = value.data if isinstance(value.data, list) else [member for _, member in value.items()]
     return value.substituted or any(map(_has_variables, members))

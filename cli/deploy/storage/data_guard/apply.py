@@ -47,7 +47,11 @@ def apply_renames(client: Client, renames: Sequence[Rename], before: ProjectSnap
 
 
 def _try_to_adopt(client: Client, volume: ImageVolume, service_name: str, deadline_s: float) -> bool:
-    """Gives a volume to a service. Returns False while it is still in use, and raises that after the deadline."""
+    """Gives a volume to a service, and returns whether that has succeeded.
+
+    Returns False while the volume is still in use. After the deadline, and for any other error, raises
+    DaemonError.
+    """
     try:
         client.post(
             f"/pyswarm/volumes/{quote(volume.name, safe='')}/adopt", None, node=volume.node_id, slot=service_name

@@ -60,9 +60,10 @@ class GuardDecision:
 
 
 def decide(project: ProjectFacts, services: Iterable[ServiceFacts]) -> GuardDecision:
-    """Returns what becomes of the services' data. The decision counts only once ``require_answer`` accepts it.
+    """Returns what becomes of the data that the services would start without.
 
-    Raises CliError if the user's choice cannot be carried out.
+    The decision counts only once ``require_answer`` accepts it. Raises CliError if it is unclear which service was
+    renamed, or if the user's choice cannot be carried out.
     """
     decision = GuardDecision()
     for service in services:
@@ -110,11 +111,12 @@ def needs_deployed_image(project: ProjectFacts, service: ServiceFacts) -> bool:
 
 
 def _is_checked(service: ServiceFacts) -> bool:
+    """Returns whether the service's data is guarded. That of caches and one-off jobs is not."""
     return not is_cache(service.spec) and ONE_OFF_LABEL not in service.spec["Labels"]
 
 
 def _check_service(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> None:
-    """Adds a service's renames and moves to the decision. Raises CliError."""
+    """Adds a service's renames, moves, problems and warnings to the decision. Raises CliError."""
     moves = _checked_moves(service)
     volumes = project.image_volumes.get(service.name, ())
     for rename in _find_renames(project, service, decision):
@@ -140,7 +142,9 @@ def _check_service(project: ProjectFacts, service: ServiceFacts, decision: Guard
 
 
 def _find_renames(project: ProjectFacts, service: ServiceFacts, decision: GuardDecision) -> list[Rename]:
-    """Returns the renames that lead to the service, and adds warnings to the decision. Raises CliError."""
+    """Returns the renames of former services to this service, and adds warnings to the decision. Raises
+    CliError.
+    """
     renames = renames_by_anonymous_volumes(project, service, decision.renames)
     if may_inherit_image_volumes(project, service):
         decision.warnings += unreadable_image_warnings(project, service)
@@ -161,7 +165,8 @@ def _new_moves(
 ) -> list[RemountedVolume]:
     """Returns a move for each path with data that ``image`` no longer uses, and that ``moves`` do not cover.
 
-    Adds each such path to the decision's problems. Raises CliError.
+    A move says where the data is mounted from now on, or that it is left out. Each such path is also added to the
+    decision's problems. Raises CliError if ``--keep-data`` cannot be carried out.
     """
     empty_paths = _empty_paths(project, service, image, volumes, moves)
     sources = _mounts_at_risk(project, service)
@@ -191,7 +196,10 @@ def _new_moves(
 def _unchecked_moves(
     project: ProjectFacts, service: ServiceFacts, volumes: Sequence[ImageVolume], moves: Sequence[RemountedVolume]
 ) -> list[RemountedVolume]:
-    """Returns a mark for each path with data that the node has to check, as the new image was not read."""
+    """Returns a move with the target ``UNCHECKED`` for each path with data, for a new image that was not read.
+
+    The node that gets the image then checks these paths. The result is empty with ``--start-empty``.
+    """
     if project.choice.answer == "empty":
         return []
     sources = _mounts_at_risk(project, service)
@@ -207,14 +215,16 @@ def _unchecked_moves(
 
 
 def _checked_moves(service: ServiceFacts) -> list[RemountedVolume]:
-    """Returns the earlier choices of the user, without the marks of unchecked paths."""
+    """Returns the user's earlier choices about the service's data, without the moves that only mark a path as
+    unchecked.
+    """
     return [move for move in service.earlier_moves if move.target != UNCHECKED]
 
 
 def _former_image(service: ServiceFacts) -> ImagePaths | None:
     """Returns the paths at which the service has kept data so far, or None if they are unknown.
 
-    They are those of its running container, and those that an earlier ``up`` has marked as unchecked.
+    They are the paths of its running container, and the paths that an earlier ``up`` has marked as unchecked.
     """
     unchecked_paths = frozenset(move.path for move in service.earlier_moves if move.target == UNCHECKED)
     if not unchecked_paths:
@@ -246,7 +256,11 @@ def _filled_mounts(project: ProjectFacts, service: ServiceFacts) -> dict[str, st
 
 
 def _mounts_at_risk(project: ProjectFacts, service: ServiceFacts) -> dict[str, str]:
-    """Returns the filled mounts that another image may stop using: those where the former image kept its data."""
+    """Returns, by path, the sources of the mounts with data that a new image may stop using.
+
+    These are the mounts at which the former image kept its data. If that image is unknown, they are all mounts to
+    which the service has written.
+    """
     sources = _filled_mounts(project, service)
     former_image = _former_image(service)
     if former_image is None:
@@ -288,6 +302,7 @@ def _refuse_impossible_keep(project: ProjectFacts, volumes: Iterable[ImageVolume
 
 
 def _moved_problem(name: str, path: str, ref: str, target: str, empty_paths: Collection[str]) -> str:
+    """Returns the sentence that tells the user that a service would start without its data at ``path``."""
     change = f"has moved its VOLUME to {', '.join(sorted(empty_paths))}" if empty_paths else "has no VOLUME there"
     caveat = ", and a new major version of PostgreSQL needs pg_upgrade to read it" if path == FORMER_PGDATA else ""
     return (

@@ -38,7 +38,10 @@ class ImageVolume(NamedTuple):
 
 
 class ProjectFacts(NamedTuple):
-    """What the swarm has of a project. All services are known by their names in the swarm."""
+    """A project's services and volumes in the swarm, and the user's options, from which the data guard decides.
+
+    All services are known by their names in the swarm.
+    """
 
     name: str
     choice: DataChoice
@@ -59,7 +62,10 @@ class ProjectFacts(NamedTuple):
 
 
 class ServiceFacts(NamedTuple):
-    """A service that is created or gets another image. An image is None if it was not needed or cannot be read."""
+    """The spec and the images' data paths of a service that is created or gets another image.
+
+    An image is None if it was not needed or cannot be read.
+    """
 
     spec: Spec
     #: What earlier runs of ``up`` have decided about the service's data, as far as it still applies.

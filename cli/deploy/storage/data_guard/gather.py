@@ -60,7 +60,11 @@ def service_facts(
     request: ServiceRequest,
     earlier_moves: Sequence[RemountedVolume],
 ) -> ServiceFacts:
-    """Returns the facts about a service that is created or gets another image."""
+    """Returns the facts about a service that is created or gets another image.
+
+    It reads the service's running, new and deployed image as far as the decision needs them, which may pull
+    images.
+    """
     service = ServiceFacts(request.spec, earlier_moves)
     may_pull = project.choice.may_pull
     if needs_running_image(project, service):

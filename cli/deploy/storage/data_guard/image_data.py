@@ -1,4 +1,14 @@
-"""Refuses an ``up`` that would start a service without its data in an image's ``VOLUME``, or with older data."""
+"""Refuses an ``up`` that would start a service without its data in an image's ``VOLUME``, or with older data.
+
+A service gets a volume for each ``VOLUME`` of its image at which the Compose file mounts nothing, and the swarm
+records that volume once it has data. The rules:
+
+1. A new service is refused if such a volume was made for it, but the swarm has no record of the volume.
+2. A service is refused if it would go back to such a volume after it has run without it, as the data is older.
+3. A service is refused if a volume that does not exist yet would take the place of such a volume that is in use.
+4. Any other volume that a service stops using only gets a notice.
+5. A service that is labelled as a cache is never refused.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +35,8 @@ if TYPE_CHECKING:
 
 Json = Mapping[str, Any]
 
-#: After ``down``, hosts take a moment to remove the volumes that were never written to, with their containers.
+#: How long to wait for hosts to remove the volumes that were never written to. After ``down`` they go with their
+#: containers, which takes a moment.
 _REMOVAL_TIMEOUT_S = 30.0
 _POLL_S = 1.0
 
@@ -33,8 +44,11 @@ _POLL_S = 1.0
 def check_image_data(
     client: Client, specs: Sequence[Json], deployed: Mapping[str, Service]
 ) -> tuple[list[Volume], list[str]]:
-    """``specs`` are the services that will be created or updated. Raises CliError, and returns the swarm's volumes
-    and notices."""
+    """Raises CliError if a service would start without its data in an image's ``VOLUME``, or with older data.
+
+    Otherwise returns all volumes of the swarm, and notices about the volumes that the services no longer use.
+    ``specs`` are the services that will be created or updated. Without any, both lists are empty.
+    """
     wanted = {spec["Name"]: spec for spec in specs}
     new = {name: spec for name, spec in wanted.items() if name not in deployed and not is_cache(spec)}
     volumes = _settled_volumes(client, new) if wanted else []
@@ -57,7 +71,11 @@ def check_image_data(
 
 
 def _replaced(spec: Json, present: Json, volumes: Sequence[Volume]) -> Iterator[str]:
-    """People start again by giving a volume another name, so that only gets a notice."""
+    """Yields a notice for each existing volume that the deployed spec writes to, and that the new spec no longer
+    mounts.
+
+    That is not refused, because users start again with an empty volume by giving it another name.
+    """
     sources = {mount.get("Source") for mount in mounts_of(spec).values()}
     moves = moved_volumes(container_of(present).get("Labels") or {})
     sources |= {move.former_source for move in moves if move.source in sources}
@@ -69,6 +87,11 @@ def _replaced(spec: Json, present: Json, volumes: Sequence[Volume]) -> Iterator[
 
 
 def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
+    """Returns the swarm's volumes, after waiting for hosts to remove the unrecorded volumes of the ``new``
+    services.
+
+    The wait ends when no such volume is left, one poll after no container uses any of them, or at the timeout.
+    """
     until_s, was_used = time.monotonic() + _REMOVAL_TIMEOUT_S, True
     while True:
         volumes = client.get("/pyswarm/volumes")["Volumes"]
@@ -80,14 +103,23 @@ def _settled_volumes(client: Client, new: Mapping[str, Json]) -> list[Volume]:
 
 
 def recorded(volumes: Sequence[Volume]) -> Iterator[tuple[Volume, ImageMount]]:
-    """The volumes of images that have data, each with what it is for."""
+    """Yields each volume that the swarm has recorded for a ``VOLUME`` of an image, with its service, slot and
+    path.
+
+    Such a volume is recorded only once it has data.
+    """
     for volume in volumes:
         if "ImageMount" in volume["Pyswarm"]:
             yield volume, msgspec.convert(volume["Pyswarm"]["ImageMount"], ImageMount)
 
 
 def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[tuple[Volume, ImageMount]]:
-    """Those of slots that have no recorded one, as in a swarm that was restored from an earlier backup."""
+    """Yields each volume that was made for an image's ``VOLUME`` of one of the ``new`` services, but has no
+    record.
+
+    That happens in a swarm that was restored from an earlier backup. A volume is left out if its slot has a
+    recorded volume at the same path, or if the new spec mounts something else there.
+    """
 
     def place(volume: Volume, mount: ImageMount) -> tuple[ImageMount, str]:
         return mount, "" if mount.slot else volume["Pyswarm"]["NodeID"]
@@ -103,7 +135,12 @@ def _unrecorded(volumes: Sequence[Volume], new: Mapping[str, Json]) -> Iterator[
 
 
 def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names: set[str]) -> Iterator[str]:
-    """For a recorded volume. ``present`` is its service's spec in the swarm, and ``names`` has all volumes'."""
+    """Checks the recorded volume of an image's ``VOLUME`` at ``path`` against the new spec of its service.
+
+    Raises CliError if the service would go back to older data in the volume, or would get a new, empty volume in
+    its place. Otherwise yields a notice if the service no longer uses the volume. The deployed spec is None for a
+    service that is not in the swarm.
+    """
     name, ref = spec["Name"], volume_ref(volume)
     down = quoted_command(typed_compose(), "down", name.removeprefix(spec["Labels"][STACK_LABEL] + "_"))
     removal = quoted_command("pyswarm volume rm", ref)
@@ -133,7 +170,7 @@ def _compare(volume: Volume, path: str, spec: Json, present: Json | None, names:
 
 
 def is_cache(spec: Json) -> bool:
-    """Whether the data in the volumes of the service's image may be lost."""
+    """Returns whether a label says that the data in the volumes of the service's image may be lost."""
     labels = (spec.get("Labels"), spec["TaskTemplate"]["ContainerSpec"].get("Labels"))
     return any((each or {}).get(IMAGE_VOLUMES_LABEL) == "cache" for each in labels)
 
@@ -143,5 +180,5 @@ def _is_of_stack(volume: Volume, spec: Json) -> bool:
 
 
 def volume_ref(volume: Volume) -> str:
-    """``HOST/NAME``, or ``HOST:/PATH``."""
+    """Returns a volume's name as commands take it: ``HOST/NAME``, or ``HOST:/PATH`` for a recorded path."""
     return on_host(volume["Pyswarm"]["Hostname"], volume["Name"])

@@ -15,20 +15,25 @@ _CONTAINER_LIMIT_S = 5.0
 
 
 class ImagePaths(NamedTuple):
-    """Its ``VOLUME`` lines, and its variable ``PGDATA``."""
+    """The paths at which an image keeps its data: those of its ``VOLUME`` lines, and the value of its
+    ``PGDATA``.
+    """
 
     volumes: frozenset[str]
     pgdata: str = ""
 
 
 def pgdata_in(env: Iterable[str] | None) -> str:
-    """The value of ``PGDATA``; empty if it is not set."""
+    """Returns the value of ``PGDATA`` in a list of ``NAME=VALUE`` texts, or an empty text if it is not set."""
     return next((each.partition("=")[2] for each in env or () if each.startswith("PGDATA=")), "")
 
 
 def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> ImagePaths | None:
-    """None if the image cannot be read. Docker's API tells this only of an image that the engine has, so one that
-    a registry has given its digest is pulled."""
+    """Returns the paths at which an image keeps its data, or None if the image cannot be read.
+
+    Docker's API describes only images that the engine has. So with ``may_pull``, a missing image is pulled if its
+    name has a digest, which shows that a registry has it.
+    """
     try:
         return _paths(client.get(f"/images/{image}/json").get("Config"))
     except DaemonError as exc:
@@ -39,8 +44,11 @@ def image_paths(client: Client, image: str, auth: str, *, may_pull: bool) -> Ima
 
 
 def container_paths(client: Client, container_id: str) -> ImagePaths | None:
-    """Those of a task's image, which the manager may lack, or know under another name since a build. None if its
-    host does not answer, and for users who are no admins."""
+    """Returns the paths at which a container keeps its data, from the container's own configuration.
+
+    This works even if the manager lacks the image, or if a later build has taken the image's name. Returns None if
+    the container's host does not answer, and for users who are not admins.
+    """
     with closing(client.another(_CONTAINER_LIMIT_S)) as own:
         try:
             config = own.get(f"/containers/{container_id}/json")["Config"]
@@ -50,13 +58,18 @@ def container_paths(client: Client, container_id: str) -> ImagePaths | None:
 
 
 def _paths(config: Any) -> ImagePaths | None:
+    """Returns the data paths in the ``Config`` of an image or a container, or None if there is no ``Config``."""
     if config is None:
         return None
     return ImagePaths(frozenset(map(clean_path, config.get("Volumes") or ())), pgdata_in(config.get("Env")))
 
 
 def pull(client: Client, image: str, auth: str, engine: str = "") -> bool:
-    """Has the manager's engine pull an image, or the one below the path ``engine``. Returns whether it did."""
+    """Has an engine pull an image, and returns whether that has succeeded.
+
+    ``engine`` is the prefix of the API's routes that leads to a node's engine. If it is empty, the manager's
+    engine pulls.
+    """
     headers = {"X-Registry-Auth": auth} if auth else {}
     with closing(Client(client.host)) as own:
         try:

@@ -13,7 +13,9 @@ if TYPE_CHECKING:
 
 
 def kept_with_data(snapshot: ProjectSnapshot, names: Iterable[str]) -> Iterator[str]:
-    """A notice for each such service among ``names``."""
+    """Yields a notice for each of the named services that stays on its hosts, as it has data in its image's
+    ``VOLUME``.
+    """
     for name in names:
         service = snapshot.services.get(name)
         if service is None or service["Spec"]["Labels"].get(IMAGE_VOLUMES_LABEL) == "cache":

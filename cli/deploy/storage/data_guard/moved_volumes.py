@@ -1,6 +1,7 @@
 """Finds the data that a service would start without, as the ``VOLUME`` of its image has moved. Pure.
 
-What the user decides is kept in a label of the service's containers, so that a rollback undoes it.
+A *move* (``RemountedVolume``) is the decision about one such path: its data is mounted at another path, or is left
+out. Moves are kept in a label of the service's containers, so that a rollback undoes them.
 """
 
 from __future__ import annotations
@@ -22,22 +23,25 @@ if TYPE_CHECKING:
 
 Json = Mapping[str, Any]
 
-#: Where the official image had its data up to PostgreSQL 17. Later ones look elsewhere, unless told.
+#: Where PostgreSQL's official image had its data up to version 17. Later versions look elsewhere, unless
+#: ``PGDATA`` is set.
 FORMER_PGDATA = "/var/lib/postgresql/data"
 
 
 def container_of(spec: Json) -> Any:
-    """The container's part of a service's spec."""
+    """Returns the ``ContainerSpec`` in a service's spec."""
     return spec["TaskTemplate"]["ContainerSpec"]
 
 
 def mounts_of(spec: Json) -> dict[str, Any]:
-    """By path."""
+    """Returns the mounts in a service's spec, by their normalized paths in the container."""
     return {clean_path(mount["Target"]): mount for mount in container_of(spec).get("Mounts") or ()}
 
 
 def written_mounts(spec: Json) -> dict[str, str]:
-    """By path, the sources of the volumes and bind mounts that can be written."""
+    """Returns the sources of a service's writable named volumes and bind mounts, by their paths in the
+    container.
+    """
     return {
         path: mount["Source"]
         for path, mount in mounts_of(spec).items()
@@ -46,13 +50,19 @@ def written_mounts(spec: Json) -> dict[str, str]:
 
 
 def of_source(volumes: Iterable[Volume], source: str) -> list[Volume]:
-    """The volumes that a mount stands for: several if each replica has its own."""
+    """Returns the volumes that a mount's source names. They are several if the source is a template with the
+    slot.
+    """
     pattern = re.compile("[0-9]+".join(map(re.escape, source.split(SLOT))))
     return [volume for volume in volumes if pattern.fullmatch(volume["Name"])]
 
 
 def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]) -> list[RemountedVolume]:
-    """The decisions that still apply. ``recorded`` are the paths of the service's volumes of its image."""
+    """Returns the moves in the deployed service's label that still apply to the new ``spec``.
+
+    A move applies while its path has the same source as before. ``recorded`` are the paths at which the service
+    has recorded volumes of its image.
+    """
     labels = container_of(service["Spec"]).get("Labels") if service is not None else None
     sources = dict.fromkeys(set(recorded) - mounts_of(spec).keys(), "") | {
         path: mount["Source"] for path, mount in mounts_of(spec).items() if mount.get("Source")
@@ -61,7 +71,11 @@ def earlier_moves(spec: Json, service: Service | None, recorded: Collection[str]
 
 
 def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[str, Any]:
-    """The spec that carries the decisions out. Nodes do that for the volumes of images."""
+    """Returns the spec with the moves in its label, and with the Compose file's mounts changed as the moves say.
+
+    The volumes of an image are not in the spec, so nodes move those by the label. If PostgreSQL's data stays at
+    its former path, ``PGDATA`` is set to that path. The argument is not changed.
+    """
     if not moves:
         return spec
     container = container_of(spec := deepcopy(spec))
@@ -84,7 +98,12 @@ def with_moves(spec: dict[str, Any], moves: Sequence[RemountedVolume]) -> dict[s
 def with_shared(
     moves: Mapping[str, list[RemountedVolume]], specs: Mapping[str, Json]
 ) -> dict[str, list[RemountedVolume]]:
-    """By service. Those that have a renamed service's anonymous volume by ``volumes_from`` keep it too."""
+    """Returns each service's moves, extended so that all users of a renamed service's anonymous volume keep that
+    volume.
+
+    Other services mount such a volume through ``volumes_from``. Both arguments and the result are by the name of a
+    service.
+    """
     formers = {move.source: move.former_source for own in moves.values() for move in own if move.former_source}
     return {
         name: own
@@ -98,7 +117,11 @@ def with_shared(
 
 
 def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[RemountedVolume]:
-    """Without those that an image has undone, or has outdated by moving on."""
+    """Returns the moves that still apply to a service with this image.
+
+    A move is dropped if the image has a ``VOLUME`` at the former path again, or no longer has one at the path to
+    which the data was moved. A move for a renamed service always stays.
+    """
     return [
         move
         for move in moves
@@ -108,8 +131,11 @@ def still_needed(moves: Iterable[RemountedVolume], image: ImagePaths) -> list[Re
 
 
 def declared_mounts(spec: Json, volumes: Iterable[Volume]) -> set[str]:
-    """Returns the paths of the file's mounts that were at a ``VOLUME`` of the service's image when it last ran.
-    The swarm records that with the volumes, so any user can read it, also after ``down``."""
+    """Returns the paths of the Compose file's mounts that were at a ``VOLUME`` of the service's image when it last
+    ran.
+
+    The swarm records that with the volumes, so any user can read it, also after ``down``.
+    """
     paths = set()
     for volume in volumes:
         for declared in volume["Pyswarm"].get("DeclaredAt", ()):
@@ -132,10 +158,11 @@ def _has_data_in(mount: Json, volume: Volume) -> bool:
 def left_mounts(
     spec: Json, image: ImagePaths, former: ImagePaths | None, new: Collection[str], declared: Collection[str]
 ) -> Iterator[str]:
-    """Yields the paths of the file's mounts that the image no longer uses.
+    """Yields the paths of the Compose file's writable mounts at which ``image`` no longer keeps its data.
 
     ``new`` are the paths at which the image would get an empty volume, and ``declared`` is the result of
-    ``declared_mounts``. If nothing is known of the ``former`` image, a mount counts if a new volume is above it.
+    ``declared_mounts``. If nothing is known of the ``former`` image, a mount counts if it lies below one of the
+    ``new`` paths.
     """
     for path in written_mounts(spec).keys() - image.volumes:
         if path == FORMER_PGDATA and image.pgdata:
@@ -152,14 +179,21 @@ def left_mounts(
 
 
 def kept_at(path: str, left: Collection[str], new: Collection[str]) -> str:
-    """Where the data of one of the ``left`` paths belongs: at the path that has replaced it, or else, as within a
-    volume that has moved up, where it is."""
+    """Returns the path in the container at which ``--keep-data`` mounts the data that is at ``path``.
+
+    ``left`` are the paths with data that the image no longer uses, and ``new`` are the image's new ``VOLUME``
+    paths. If there is exactly one of each, the data goes to the new path, unless it lies below that already.
+    Otherwise it stays at ``path``.
+    """
     (only,) = new if len(new) == len(left) == 1 else (path,)
     return path if is_below(path, only) else only
 
 
 def move_notices(name: str, moves: Iterable[RemountedVolume]) -> Iterator[str]:
-    """Yields a notice for each mount in which a service differs from its file, as ``down`` forgets the choice."""
+    """Yields a notice for each mount of the Compose file that a move has put at another path or has left out.
+
+    The notice asks the user to change the file, because ``down`` forgets the move.
+    """
     for path, source, target, _ in moves:
         if source and target not in (path, UNCHECKED):
             what = f"has {source} at {target}" if target else f"runs without {source}"

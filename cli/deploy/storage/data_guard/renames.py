@@ -16,7 +16,7 @@ from pyswarm.common.docker.recorded_paths import is_within
 
 
 class Rename(NamedTuple):
-    """The service ``new`` takes the place and the data of the service ``old``."""
+    """A renamed service: the service ``new`` takes the place and the data of the service ``old``."""
 
     old: str
     new: str
@@ -145,11 +145,12 @@ def _possible_former_names(project: ProjectFacts) -> list[str]:
 
 
 def _anonymous_prefix(project: ProjectFacts, name: str, path: str) -> str:
-    """Returns the name of a service's anonymous volume at the path, without the slot at its end."""
+    """Returns the name of a service's anonymous volume at the path, without any suffix for the slot."""
     return anonymous_name(project.name, name.removeprefix(f"{project.name}_"), path)
 
 
 def _has_other_successor(old_name: str, new_name: str, renames: Sequence[Rename]) -> bool:
+    """Returns whether one of the renames gives the old service another new name than ``new_name``."""
     return any(rename.old == old_name and rename.new != new_name for rename in renames)
 
 
@@ -162,6 +163,7 @@ def _problem(new_name: str, old_name: str, path: str, ref: str) -> str:
 
 
 def _ambiguous_rename(project: ProjectFacts, problem: str, remedy: str) -> CliError:
+    """Returns the error for a new service of which it is unclear which former service it replaces."""
     return CliError(
         f"{problem}, and several services may have been renamed: if this one was, {remedy}; "
         f"to start empty, run {quoted_command(project.choice.command, option('--start-empty'))}"

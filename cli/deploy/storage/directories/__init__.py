@@ -1,1 +1,1 @@
-"""A project's ``./directories`` that services write to: fills their volumes, and sends later edits."""
+"""Fills the volumes of a project's ``./directories`` that services write to, and sends later edits to them."""

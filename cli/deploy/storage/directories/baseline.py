@@ -1,4 +1,21 @@
-"""Decides which edits in a directory go to its volume, from what ``up`` has sent before. Pure."""
+"""Decides which edits in a client's directory are sent to its volume. Pure.
+
+A *baseline* is the swarm's record of the files that ``up`` has put into the volume. It tells an edit on the client
+from a change that a container has made. The rules:
+
+1. A file that was changed or added on the client since the last ``up`` is sent.
+2. The volume becomes *data* once a container has changed or removed a file that ``up`` has put there, or has
+   written a SQLite journal beside a file that would be sent. A volume that started empty is data too. Nothing is
+   ever sent to such a volume again.
+3. A file that a container has created is never replaced, and nothing is sent into a directory that a container has
+   created or filled.
+4. If the client has a file that a container has created too, new files beside it are withheld, as they may be
+   data.
+5. Nothing is deleted. A file that was removed on the client stays in the volume as a *leftover*, and no file
+   replaces a directory.
+6. After a restore or a failover, an earlier version that ``up`` has sent does not count as a container's change.
+   Such an *outdated* file is replaced when it is edited again, or with ``resend``.
+"""
 
 import hashlib
 import posixpath
@@ -10,15 +27,19 @@ from msgspec.structs import replace
 
 from pyswarm.common.volumes.file_digests import ABSENT, DIRECTORY, EMPTY, PLACEHOLDERS, Differences
 
-#: So many earlier versions of a file are recognized after a restore or a failover.
+#: How many earlier versions of a file are recognized after a restore or a failover.
 _MAX_EARLIER = 8
-#: SQLite writes to these, and may leave the database's own file as it was sent.
+#: The suffixes of SQLite's journal files. SQLite writes to them, and may leave the database's own file as it was
+#: sent.
 _JOURNALS = (b"-wal", b"-journal", b"-shm")
 STARTED_EMPTY = "it started empty"
 
 
 class DirectoryEntry(NamedTuple):
-    """A file, link or directory of the client. ``mode`` has only the bits in which clones agree."""
+    """The digest and mode of a file, link or directory on the client.
+
+    ``mode`` has only the permission bits that are the same in all clones of a repository.
+    """
 
     digest: bytes = ABSENT
     mode: int = 0
@@ -28,22 +49,26 @@ Local = Mapping[bytes, DirectoryEntry]
 
 
 class BaselineFile(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """One name. ``digest`` and ``mode`` are the client's at the last ``up``; a leftover has none."""
+    """What the swarm remembers of one file, link or directory: its version on the client, and in the volume.
+
+    ``digest`` and ``mode`` are those on the client at the last ``up``. They are empty for a leftover, which only
+    the volume still has.
+    """
 
     digest: bytes = ABSENT
     mode: int = 0
-    #: What the volume had before.
+    #: The digests of earlier versions, which a restore or a failover may bring back.
     earlier: tuple[bytes, ...] = ()
-    #: What the volume has, if that is not ``digest``.
+    #: The digest that the volume has, if it differs from ``digest``.
     held: bytes | None = None
-    #: It is being sent, so the volume has either.
+    #: Whether the file is being sent, so that the volume may have the old or the new version.
     is_pending: bool = False
-    #: A container has made it or the directory around it, so it is never sent.
+    #: Whether a container has made the file or the directory around it. Such a file is never sent.
     is_kept: bool = False
 
     @property
     def entry(self) -> DirectoryEntry:
-        """What the client had."""
+        """The digest and mode that the file had on the client at the last ``up``."""
         return DirectoryEntry(self.digest, self.mode)
 
     @property
@@ -53,29 +78,39 @@ class BaselineFile(msgspec.Struct, frozen=True, array_like=True, omit_defaults=T
 
 
 class DirectoryBaseline(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What the swarm remembers of a directory. Clients of later releases read this too."""
+    """The swarm's record of the files that ``up`` has put into a directory's volume. Clients of later releases
+    read this too.
+    """
 
     files: dict[bytes, BaselineFile] = {}
-    #: The volume's, when it was last compared. A restore and a failover raise it.
+    #: The volume's epoch when it was last compared. A restore and a failover raise the epoch.
     epoch: int = 0
-    #: Why the directory is data, for good. Then nothing else is kept but the ``fingerprint`` of the client's.
+    #: Why the volume is data, to which nothing is ever sent again. Empty if it is not. If it is set, the only
+    #: other field that is kept is ``fingerprint``, the hash of the client's files.
     data: str = ""
     fingerprint: bytes = b""
-    #: By ID, the ``ForceUpdate`` of the jobs that mounted it when files were last sent.
+    #: The ``ForceUpdate`` counter of each job that mounted the volume when files were last sent, by the job's ID.
     jobs: dict[str, int] = {}
 
 
 class EditDecision(NamedTuple):
-    """``baseline`` is stored before ``sent`` is, which is written only while the volume has ``expected``. ``kept``
-    are edits that would touch what containers have made, ``blocked`` those that would delete a directory, and
-    ``withheld`` new files beside a ``kept`` one."""
+    """The decision about a directory's edits: which files are sent to the volume, which are not, and the new
+    baseline.
+    """
 
+    #: The baseline to store before any file is sent.
     baseline: DirectoryBaseline
+    #: The names of the files to send.
     sent: list[bytes] = []
+    #: The digests that the volume must still have for the files to be written.
     expected: dict[bytes, bytes] = {}
+    #: The edits that are not sent, because they would touch what containers have made.
     kept: list[bytes] = []
+    #: The files that are not sent, because they would replace a directory.
     blocked: list[bytes] = []
+    #: The files that were removed on the client, and stay in the volume.
     leftovers: list[bytes] = []
+    #: The new files that are not sent, because they lie beside a file that a container has made too.
     withheld: list[bytes] = []
 
 
@@ -83,38 +118,46 @@ _NEW = BaselineFile()
 
 
 def shown(name: bytes) -> str:
-    """A name for messages."""
+    """Returns a file's name as text for a message."""
     return name.decode(errors="replace")
 
 
 def fingerprint(local: Local) -> bytes:
-    """Differs if the content does."""
+    """Returns a hash of the names and contents of a directory's entries. Modes do not count."""
     digests = sorted((name, entry.digest) for name, entry in local.items() if entry.digest != ABSENT)
     return hashlib.sha256(msgspec.msgpack.encode(digests)).digest()
 
 
 def is_empty(local: Local) -> bool:
-    """Whether it has nothing but directories and placeholders."""
+    """Returns whether the client's directory has nothing but directories and placeholders such as ``.gitkeep``."""
     return not any(_is_content(name, entry.digest) for name, entry in local.items())
 
 
 def is_unchanged(baseline: DirectoryBaseline, local: Local, epoch: int) -> bool:
-    """Whether there is no reason to look at the volume."""
+    """Returns whether the volume need not be compared, as nothing has changed since the last ``up``.
+
+    That is so if the client's files and the volume's epoch are as in the baseline, and no file is still being
+    sent.
+    """
     last = {name: file.entry for name, file in baseline.files.items() if file.digest != ABSENT}
     return epoch == baseline.epoch and last == local and not any(f.is_pending for f in baseline.files.values())
 
 
 def outdated(baseline: DirectoryBaseline) -> list[bytes]:
-    """The files of which the volume has an earlier version than the client had at the last ``up``."""
+    """Returns the names of the files of which the volume has an earlier version than the client had at the last
+    ``up``.
+    """
     files = baseline.files.items()
     return [n for n, f in files if f.held is not None and not f.is_pending and f.digest not in (ABSENT, DIRECTORY)]
 
 
 def first(local: Local, found: Differences, epoch: int, *, is_original: bool) -> DirectoryBaseline:
-    """The baseline of a volume that has none, and differs from ``local`` by ``found``.
+    """Returns the first baseline for a volume that has none. ``found`` is how the volume differs from ``local``.
 
-    Only the times of its files tell an edit on the client from a container's. They are compared with the time at
-    which the volume was made, and that proves something only while it ``is_original``.
+    The baseline says that the volume is data if it has no content, or if a container may have changed a file. Only
+    the times of the files tell an edit on the client from a container's change. They are compared with the time at
+    which the volume was made, which proves something only while the volume ``is_original``: still the copy that
+    was filled at that time.
     """
     held = {name: found.digests.get(name, entry.digest) for name, entry in local.items()}
     if not any(_is_content(name, digest) for name, digest in held.items()):
@@ -131,7 +174,12 @@ def first(local: Local, found: Differences, epoch: int, *, is_original: bool) ->
 
 
 def to_compare(baseline: DirectoryBaseline, local: Local, *, resend: bool = False) -> dict[bytes, bytes]:
-    """The digests that the volume has unless a container has interfered, for all names that ``decide`` needs."""
+    """Returns the digests that the volume has unless a container has changed it, for all names that ``decide``
+    needs.
+
+    Besides the files of the baseline and of the client, these are the SQLite journals of the files that would be
+    sent. A directory that would get its first content is expected to be empty.
+    """
     files = baseline.files
     expected = dict.fromkeys(local.keys() - files.keys(), ABSENT)
     expected |= {name: file.in_volume for name, file in files.items() if not file.is_kept}
@@ -149,7 +197,11 @@ def to_compare(baseline: DirectoryBaseline, local: Local, *, resend: bool = Fals
 def decide(
     baseline: DirectoryBaseline, local: Local, found: Mapping[bytes, bytes], epoch: int, *, resend: bool = False
 ) -> EditDecision:
-    """``found`` is how the volume differs from ``to_compare``. With ``resend`` the ``outdated`` files go too."""
+    """Returns which of the client's edits are sent to the volume, which are not, and the new baseline.
+
+    ``found`` has the digests in which the volume differs from the result of ``to_compare``. With ``resend``, files
+    of which the volume has an earlier version are sent too.
+    """
     seen = {**to_compare(baseline, local, resend=resend), **found}
     if why := _why_data(baseline, local, seen, epoch != baseline.epoch, resend):
         arrived = {n: DirectoryEntry(f.in_volume if f.is_pending else f.digest) for n, f in baseline.files.items()}
@@ -196,23 +248,28 @@ def decide(
 
 
 def written(baseline: DirectoryBaseline) -> DirectoryBaseline:
-    """The baseline once the pending files are in the volume."""
+    """Returns the baseline to store once its pending files have arrived in the volume."""
     files = baseline.files.items()
     return replace(baseline, files={n: BaselineFile(*f.entry, f.earlier) if f.is_pending else f for n, f in files})
 
 
 def without_history(baseline: DirectoryBaseline) -> DirectoryBaseline:
-    """A smaller baseline, which takes a restored earlier version for a container's change."""
+    """Returns the baseline without the digests of earlier versions, to make it smaller.
+
+    An earlier version that a restore brings back then counts as a container's change.
+    """
     return replace(baseline, files={name: replace(file, earlier=()) for name, file in baseline.files.items()})
 
 
 def _data(why: str, local: Local) -> DirectoryBaseline:
+    """Returns the baseline of a volume that is data, to which nothing is sent any more."""
     return DirectoryBaseline(data=why, fingerprint=fingerprint(local))
 
 
 def _why_data(
     baseline: DirectoryBaseline, local: Local, seen: Mapping[bytes, bytes], is_restored: bool, resend: bool
 ) -> str:
+    """Returns why the volume now counts as data, such as "a container has changed NAME". Empty if it does not."""
     for name, file in baseline.files.items():
         if file.is_kept or file.in_volume == ABSENT:
             continue
@@ -233,8 +290,11 @@ def _why_data(
 def _contested(
     baseline: DirectoryBaseline, local: Local, found: Mapping[bytes, bytes], is_restored: bool
 ) -> set[bytes]:
-    """The directories in which the client has a file that a container has made too. So the program has run on both
-    sides, and the client's other new files there may be its data: a database would replay such a log."""
+    """Returns the directories in which the client has a file that a container has created too.
+
+    The program has then run on both sides, so the client's other new files there may be its data, such as a log
+    that a database would replay.
+    """
 
     def is_made(name: bytes) -> bool:
         file = baseline.files.get(name, _NEW)
@@ -244,62 +304,78 @@ def _contested(
 
 
 def _is_ours(file: BaselineFile, digest: bytes, is_restored: bool) -> bool:
-    """Whether ``up`` has put that into the volume."""
+    """Returns whether ``digest`` is a version of the file that ``up`` has put into the volume.
+
+    Earlier versions count only after a restore or a failover.
+    """
     if digest == file.in_volume or (file.is_pending and digest == file.digest):
         return True
     return is_restored and digest in (file.digest, *file.earlier)
 
 
 def _is_made(file: BaselineFile, found: bytes, is_restored: bool) -> bool:
-    """Whether ``found``, which was not expected, is something that a container has created or filled."""
+    """Returns whether a container has created the file, or has filled the directory that was expected to be empty.
+
+    ``found`` is the digest that the volume has in place of the expected one.
+    """
     if file.in_volume == DIRECTORY:
         return found == DIRECTORY
     return file.in_volume == ABSENT and not _is_ours(file, found, is_restored)
 
 
 def _is_due(before: BaselineFile, entry: DirectoryEntry, resend: bool) -> bool:
+    """Returns whether the client has the file, and it has changed, is still pending, or ``resend`` is set."""
     return entry.digest != ABSENT and (entry != before.entry or before.is_pending or resend)
 
 
 def _is_sent(before: BaselineFile, file: BaselineFile, resend: bool) -> bool:
+    """Returns whether the file is sent in this ``up``. ``before`` and ``file`` are its old and its new record."""
     if not _is_due(before, file.entry, resend):
         return False
     if file.held is not None:
         return True
-    # The volume has the content already. If it is pending, its tasks may have started without the other files.
+    # The volume has the content already, so only a new mode needs sending. But a pending file is sent again,
+    # because its tasks may have started without the other files.
     return file.digest != DIRECTORY and (
         before.is_pending or (before.digest != ABSENT and before.mode != file.mode)
     )
 
 
 def _pending(file: BaselineFile, before: BaselineFile) -> BaselineFile:
+    """Returns the file's record marked as being sent, with the versions that it replaces added to its earlier
+    ones.
+    """
     versions = dict.fromkeys((*file.earlier, before.digest, file.in_volume))
     return replace(file, earlier=tuple(versions)[-_MAX_EARLIER:], is_pending=True)
 
 
 def _add_parents(files: dict[bytes, BaselineFile], name: bytes) -> None:
-    """Sends those directories again that the volume no longer has."""
+    """Marks the directories above ``name`` as being sent, if the volume no longer has them."""
     for parent in _parents(name):
         if parent and files[parent].held is not None:
             files[parent] = _pending(files[parent], files[parent])
 
 
 def _parents(name: bytes) -> Iterator[bytes]:
+    """Yields the directories above a relative name, the nearest first. The last is the top, whose name is
+    empty.
+    """
     while name:
         name = posixpath.dirname(name)
         yield name
 
 
 def _owners(name: bytes) -> list[bytes]:
-    """What a name is a part of: its directory, and for a journal its database."""
+    """Returns the names that a file belongs to: its directory, and for a SQLite journal also its database."""
     return [posixpath.dirname(name), *(name.removesuffix(end) for end in _JOURNALS if name.endswith(end))]
 
 
 def _is_content(name: bytes, digest: bytes) -> bool:
+    """Returns whether the entry is a file or link, other than a placeholder such as ``.gitkeep``."""
     return digest not in (ABSENT, DIRECTORY) and posixpath.basename(name) not in PLACEHOLDERS
 
 
 def _filled(digests: Iterable[tuple[bytes, bytes]]) -> set[bytes]:
-    """The directories that have content, at any depth."""
+    """Returns the directories that contain, at any depth, a file or link other than a placeholder."""
     nearest = {posixpath.dirname(name) for name, digest in digests if _is_content(name, digest)}
     return nearest | {parent for name in nearest for parent in _parents(name)}

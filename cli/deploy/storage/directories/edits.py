@@ -1,4 +1,6 @@
-"""Sends the edits in a project's writable directories to their volumes. ``baseline`` decides which."""
+"""Sends the edits in a project's writable directories to their volumes. ``baseline.py`` decides which edits are
+sent.
+"""
 
 from __future__ import annotations
 
@@ -41,9 +43,13 @@ _MAX_LISTED = 50
 
 
 class Edits(NamedTuple):
-    """What ``up`` does about a directory. ``content`` is the baseline to store, if it differs from that of
-    ``version``. ``users`` are the services that mount the volume, and ``reruns`` the jobs among them that have not
-    run with its new files."""
+    """The plan for one directory: the files that ``up`` sends to its volume, the baseline to store, and the
+    warnings.
+
+    ``content`` is the packed baseline to store in place of the stored ``version``, and is empty if nothing has
+    changed. ``users`` are the services that mount the volume, and ``reruns`` are the jobs among them that have not
+    run with its new files.
+    """
 
     directory: Directory
     warnings: list[str]
@@ -55,7 +61,7 @@ class Edits(NamedTuple):
     reruns: tuple[str, ...] = ()
 
     def lines(self) -> Iterator[str]:
-        """The files that are sent, for ``diff``."""
+        """Yields the lines in which ``compose diff`` lists the files that would be sent."""
         if not self.decision.sent:
             return
         restarts = f", and restart {', '.join(self.users)}" if self.users else ""
@@ -68,17 +74,17 @@ class Edits(NamedTuple):
 
 
 def mounted_volumes(spec: Mapping[str, Any]) -> set[str]:
-    """The names of the volumes in a service's spec."""
+    """Returns the names of the volumes that a service's spec mounts."""
     mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
     return {mount.get("Source", "") for mount in mounts if mount["Type"] == "volume"}
 
 
 class Editor:
-    """Plans and sends the edits in directories. All methods raise CliError.
+    """Plans and sends the edits in a project's directories to their volumes. All methods raise CliError.
 
-    ``deployed`` are the project's services, and ``keys`` are their names in the files, both by their names in the
-    swarm. With ``resend`` a volume also gets the files of which it has an earlier version. With ``keep`` nothing
-    is sent.
+    ``deployed`` are the project's services, and ``keys`` are their names in the Compose files, both by their names
+    in the swarm. With ``resend`` a volume also gets the files of which it has an earlier version. With ``keep``
+    nothing is sent.
     """
 
     def __init__(
@@ -97,7 +103,11 @@ class Editor:
         self._keep = keep
 
     def plan(self, directory: Directory, *, is_new: bool = False) -> Edits:
-        """Changes nothing. ``is_new``: the volume was just filled, and no container has seen it."""
+        """Compares a directory with its baseline and its volume, and returns what to send. It changes nothing.
+
+        ``is_new`` says that the volume was just filled, and that no container has seen it. If edits cannot be
+        sent, the result usually has only a warning that says why.
+        """
         if not is_new and not os.path.isdir(directory.path):
             return Edits(directory, [])
         try:
@@ -138,7 +148,11 @@ class Editor:
         return self._edits(directory, info, local, stored, decision)
 
     def apply(self, edits: Edits) -> None:
-        """Stores the baseline, and sends the files. The operation restarts the tasks that use the volume."""
+        """Stores the baseline and sends the planned files, which restarts the tasks that use the volume.
+
+        If the volume or its baseline has changed meanwhile, or the upload was cut off, the edits are planned and
+        sent again, up to ``_ATTEMPTS`` times in all.
+        """
         directory = edits.directory
         for attempt in range(1, _ATTEMPTS + 1):
             try:
@@ -162,6 +176,10 @@ class Editor:
             self.apply(edits)
 
     def _is_applied(self, edits: Edits) -> bool:
+        """Makes one attempt to store the baseline and send the files.
+
+        Returns False if nothing was written, because the volume has changed since it was compared.
+        """
         directory, decision = edits.directory, edits.decision
         if not decision.sent:
             if edits.content:
@@ -175,12 +193,15 @@ class Editor:
         pieces = changes_archive(directory, expected, [edits.local.found[name] for name in decision.sent])
         if upload_pieces(self._client, operation, pieces)["Result"]:
             return False
-        # Otherwise another client has seen the files in the volume already.
+        # If the stored baseline differs, another client has seen the files in the volume already.
         if (info := self._info(directory)).content == edits.content:
             self._post(directory, "baseline", _content(rules.written(decision.baseline)), info.version)
         return True
 
     def _first(self, directory: Directory, info: BaselineInfo, local: Scan, is_new: bool) -> Edits:
+        """Returns the plan for a volume that has no baseline yet. The plan stores a first baseline, if possible,
+        and sends nothing.
+        """
         found = Differences()
         if not rules.is_empty(local.entries):
             digests = {b"": DIRECTORY, **{name: entry.digest for name, entry in local.entries.items()}}
@@ -190,7 +211,7 @@ class Editor:
             except DaemonError as exc:
                 return _unsent(directory, f"its volume on {info.hostname} cannot be compared yet: {exc}")
         elif not is_new:
-            # Another clone may have the files.
+            # No baseline is stored for an empty directory, because another clone may have the files.
             return Edits(directory, [])
         # A volume that a user has restored lacks the label, and its files are all older than itself.
         is_original = info.is_original and INNER_LABEL in info.labels
@@ -208,6 +229,7 @@ class Editor:
         stored: DirectoryBaseline | None,
         decision: EditDecision,
     ) -> Edits:
+        """Returns the plan that carries out a decision, with its warnings and the services that it restarts."""
         users = {n: one for n, one in self._deployed.items() if directory.volume in mounted_volumes(one["Spec"])}
         jobs = {name: one for name, one in users.items() if is_job(mode_of(one["Spec"]))}
         runs = {job["ID"]: job["Spec"]["TaskTemplate"].get("ForceUpdate", 0) for job in jobs.values()}
@@ -223,7 +245,10 @@ class Editor:
         return Edits(directory, warnings, decision, local, content, info.version, (*sorted(users),), (*reruns,))
 
     def _data_warning(self, directory: Directory, info: BaselineInfo, baseline: DirectoryBaseline) -> str:
-        """Returns the warning for a directory whose volume is data, with the command that copies a file there."""
+        """Returns the warning that a directory's edits are not sent, as its volume holds the containers' data.
+
+        The warning has the command that copies a file there.
+        """
         source = typed_path(os.path.join(directory.path, "FILE"))
         copy = quoted_command(typed_compose(), "cp", source, self._writable_place(directory))
         return (
@@ -232,8 +257,12 @@ class Editor:
         )
 
     def _writable_place(self, directory: Directory) -> str:
-        """Returns ``SERVICE:PATH`` for a service that can write to the directory's volume. Jobs come last, as
-        ``compose cp`` needs a task that runs."""
+        """Returns ``SERVICE:PATH/FILE`` for ``compose cp``, for a service that can write to the directory's
+        volume.
+
+        Jobs come last, as ``compose cp`` needs a task that runs. Without such a service, the result is the
+        placeholder ``SERVICE:PATH``.
+        """
         services = [(name, self._deployed[name]["Spec"]) for name in self._keys if name in self._deployed]
         for name, spec in sorted(services, key=lambda service: is_job(mode_of(service[1]))):
             for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
@@ -248,6 +277,7 @@ class Editor:
         return self._client.post(_path(directory, action), content, version=str(version))
 
     def _compare(self, directory: Directory, expected: Expected) -> Differences:
+        """Has the volume's node compare the volume with the expected digests, and returns the differences."""
         answer = self._post(directory, "compare", packed(expected))
         try:
             return unpacked(base64.b64decode(answer["Differences"]), Differences)
@@ -260,22 +290,29 @@ def _path(directory: Directory, action: str) -> str:
 
 
 def _content(baseline: DirectoryBaseline) -> bytes:
+    """Returns the packed baseline. If it would be too large to store, the earlier versions of its files are left
+    out.
+    """
     content = packed(baseline)
     return content if len(content) <= MAX_BASELINE_BYTES else packed(rules.without_history(baseline))
 
 
 def _unsent(directory: Directory, why: str) -> Edits:
+    """Returns a plan that sends nothing, and warns that the directory's edits are not sent."""
     return Edits(directory, [f"edits in {directory.portable} are not sent: {why}"])
 
 
 def _has_edits_beside_data(local: Scan, baseline: DirectoryBaseline) -> bool:
-    """Returns whether the volume is data, and the directory has changed since the volume was filled."""
+    """Returns whether the volume counts as the containers' data, and the client's directory has edits that it
+    lacks.
+    """
     if not baseline.data or rules.is_empty(local.entries):
         return False
     return rules.fingerprint(local.entries) != baseline.fingerprint
 
 
 def _warnings(directory: Directory, decision: EditDecision) -> Iterator[str]:
+    """Yields a warning for each kind of edit that does not reach the volume, with the names of the files."""
     baseline, portable = decision.baseline, directory.portable
     for names, text in (
         (decision.kept, "not sent, as containers have their own"),

@@ -23,7 +23,11 @@ _MAX_VERSIONS = 8
 
 
 class LiveState(msgspec.Struct, frozen=True):
-    """What the swarm remembers of one live path. Clients of later releases read this too."""
+    """What the swarm remembers of a live path: when it moved in, and the versions of its files that are no edits.
+
+    A live path is a ``./directory`` or file that has stayed a path of a host. Clients of later releases read this
+    too.
+    """
 
     #: When the path was recorded, in seconds since 1970.
     moved_at_s: float
@@ -36,7 +40,9 @@ class LiveState(msgspec.Struct, frozen=True):
 
 
 class LiveBaseline(msgspec.Struct, frozen=True):
-    """The baseline of a recorded path: the states of its live paths, by their spelling such as ``./conf``."""
+    """What the swarm stores with a recorded path: the state of each live path in it, by a spelling such as
+    ``./conf``.
+    """
 
     paths: dict[str, LiveState] = {}
 
@@ -50,21 +56,28 @@ class LocalFile(NamedTuple):
 
 
 class HostFile(NamedTuple):
-    """What the host has at a file's name."""
+    """The digest that the host has at a file's name, and whether the file was modified since the project moved
+    in.
+    """
 
     digest: bytes
     is_modified_since_move: bool
 
 
 class Edit(NamedTuple):
-    """A file that the user has changed or added in this copy, and that the host does not have."""
+    """A file that the user has changed or added in this copy of the project, and of which the host lacks this
+    version.
+    """
 
     name: bytes
     is_conflict: bool
 
 
 def names_to_compare(state: LiveState, local: Mapping[bytes, LocalFile]) -> list[bytes]:
-    """Returns the names of the files that may be edits, and that ``find_edits`` needs the host's versions of."""
+    """Returns the names of the local files that differ from their last accepted version, and so may be edits.
+
+    ``find_edits`` needs the host's versions of these files.
+    """
     return [name for name, file in local.items() if state.versions(name)[-1:] != (file.digest,)]
 
 
@@ -99,5 +112,8 @@ def conflicts_in(edits: Collection[Edit]) -> list[bytes]:
 
 
 def _is_from_before_move(state: LiveState, file: LocalFile, host_file: HostFile) -> bool:
-    """Returns whether an unknown file that differs from the host's is taken to be as it was at the move."""
+    """Returns whether a local file without accepted versions is taken to be unedited since the project moved in.
+
+    It is called for files that differ from the host's.
+    """
     return file.changed_at_s <= state.moved_at_s or (state.accepted is None and host_file.is_modified_since_move)

@@ -1,4 +1,8 @@
-"""Finds the live paths of a project that has moved in, and reads this machine's copies of them."""
+"""Finds the live paths of a project that has moved in, and reads this machine's copies of them.
+
+A live path is a ``./directory`` or file of the project that has stayed a path of a host when the project moved in
+from Docker Compose.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,9 @@ class LiveCopy(NamedTuple):
         return on_host(self.hostname, self.host_path)
 
     def is_on(self, hostname: str) -> bool:
-        """Returns whether this machine is that host, and the copy is at the live path itself."""
+        """Returns whether this machine is the host ``hostname``, and the copy lies at the same path as the live
+        path.
+        """
         is_same_path = os.path.realpath(self.local_path) == os.path.realpath(self.host_path)
         return is_same_path and socket.gethostname() == hostname
 
@@ -63,6 +69,8 @@ class LiveCopy(NamedTuple):
 
 
 class _Record(NamedTuple):
+    """A path of a host that is recorded as a volume. ``is_new`` says that this ``up`` records it."""
+
     hostname: str
     path: str
     is_new: bool
@@ -76,10 +84,11 @@ def live_copies(
     volumes: Sequence[Volume],
     recordings: Sequence[Recording],
 ) -> list[LiveCopy]:
-    """Returns the live paths that one of the services ``specs`` mounts, whether this machine has them or not.
+    """Returns this machine's copy of each live path that a service in ``specs`` mounts, even if the copy does not
+    exist.
 
-    ``host_paths`` are all live paths of the project, by their spelling. ``volumes`` are those of the swarm, and
-    ``recordings`` those of this ``up``.
+    ``host_paths`` are all live paths of the project, by their spelling in the Compose file. ``volumes`` are the
+    swarm's volumes, and ``recordings`` are the paths that this ``up`` records.
     """
     local_paths = {portable: storage.paths.absolute(portable) for portable in host_paths}
     copies = []
@@ -153,7 +162,9 @@ def _walk(copy: LiveCopy) -> Iterator[tuple[bytes, os.stat_result]]:
 def _records_of(
     users: Collection[str], volumes: Sequence[Volume], recordings: Sequence[Recording]
 ) -> list[_Record]:
-    """Returns the recorded paths on the host of these services, with those that this ``up`` records."""
+    """Returns the recorded paths that the services ``users`` use or that are on their host, and those that this
+    ``up`` records.
+    """
     own_recordings = [recording for recording in recordings if not recording.services.keys().isdisjoint(users)]
     # After ``compose down`` the records name no service, and only the placement knows their host.
     node_ids = {recording.host.id for recording in own_recordings}

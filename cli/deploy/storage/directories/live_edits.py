@@ -1,7 +1,8 @@
-"""Names the edits in this machine's copies of live paths, and sends those that ``--send`` asks for.
+"""Warns of the edits in this machine's copies of live paths, and sends the edits that ``--send`` asks for.
 
-``up`` never sends them by itself, because a live path may hold the application's data. ``live_baseline.py`` has
-the rules that say what an edit is.
+A live path is a ``./directory`` or file that has stayed a path of a host when its project moved in. ``up`` never
+sends edits there by itself, because the path may hold the application's data. ``live_baseline.py`` has the rules
+that say what an edit is.
 """
 
 import base64
@@ -39,7 +40,9 @@ _MAX_NAMED = 5
 
 
 class LiveEdits(NamedTuple):
-    """What ``up`` says and does about this machine's copy of a live path."""
+    """The plan for this machine's copy of a live path: the warnings to print, the files to send, the state to
+    store.
+    """
 
     copy: LiveCopy
     warnings: Sequence[str] = ()
@@ -64,10 +67,11 @@ def plan_live_edits(
     hostnames: Collection[str],
     command: str,
 ) -> list[LiveEdits]:
-    """Returns what ``up`` says and does about each copy, without changing anything. Raises CliError.
+    """Compares this machine's copies with the live paths on their hosts, and returns the warnings and the files to
+    send.
 
-    ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all nodes, and ``command``
-    is ``up`` as the user has typed it.
+    It changes nothing. ``requested`` are the local paths that ``--send`` names, ``hostnames`` are those of all
+    nodes, and ``command`` is ``up`` as the user has typed it. Raises CliError if a requested path cannot be sent.
     """
     requested_names: dict[str, list[bytes]] = {}
     for path in requested:
@@ -95,7 +99,11 @@ def plan_live_edits(
 
 
 def apply_live_edits(client: Client, edits: LiveEdits) -> None:
-    """Sends the requested files, which restarts their tasks, and stores the state. Raises CliError."""
+    """Sends the planned files to the host, which restarts the tasks that mount them, and stores the path's new
+    state.
+
+    Raises CliError.
+    """
     if edits.state is None:
         return
     if edits.sent:
@@ -104,7 +112,10 @@ def apply_live_edits(client: Client, edits: LiveEdits) -> None:
 
 
 def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
-    """Accepts the files as they are in the copies whose paths this ``up`` has recorded."""
+    """Stores the first state of each live path that this ``up`` has recorded.
+
+    The present versions of the copy's files are accepted, so that they do not count as edits later.
+    """
     for copy in copies:
         if not copy.is_new:
             continue
@@ -114,7 +125,7 @@ def store_first_states(client: Client, copies: Iterable[LiveCopy]) -> None:
             if not copy.is_on(copy.hostname):
                 state = rules.with_accepted(state, {name: file.digest for name, file in _read(copy).items()})
         except _NotComparable:
-            # The next ``up`` says so.
+            # The next ``up`` warns that the copy cannot be compared.
             continue
         _store_if_possible(client, copy, state)
 
@@ -132,7 +143,11 @@ def _copy_with(path: str, copies: Iterable[LiveCopy]) -> LiveCopy:
 def _plan(
     client: Client, copy: LiveCopy, requested: Sequence[bytes], command: str, *, is_outdated_copy: bool
 ) -> LiveEdits:
-    """Compares a copy with its live path. ``is_outdated_copy``: the copy was the live path before that moved."""
+    """Compares a copy with its live path, and returns the warnings, the requested files to send and the state to
+    store.
+
+    ``is_outdated_copy`` says that this copy was the live path itself, before the path moved to another host.
+    """
     info = _baseline_info(client, copy)
     stored = _baseline_of(info).paths.get(copy.portable)
     state = stored or LiveState(info.created_at.timestamp())
@@ -168,7 +183,10 @@ def _plan(
 def _edits_below(
     copy: LiveCopy, directory: bytes, edits: Sequence[Edit], named_files: Collection[bytes], command: str
 ) -> list[bytes]:
-    """Returns the edits in a directory that ``--send`` names. Raises CliError if one of them is a conflict."""
+    """Returns the names of the edited files in a directory that ``--send`` names.
+
+    Raises CliError if one of them would replace the host's own version, unless the user has named that file too.
+    """
     below = [edit for edit in edits if not directory or edit.name.startswith(directory + b"/")]
     conflicts = [name for name in rules.conflicts_in(below) if name not in named_files]
     if conflicts:
@@ -182,7 +200,11 @@ def _edits_below(
 def _with_sent(
     plan: LiveEdits, sent: Mapping[bytes, bytes], named_files: Collection[bytes], on_host: Mapping[bytes, HostFile]
 ) -> LiveEdits:
-    """Returns the plan that sends these files. Raises CliError if the host has a directory or link in the way."""
+    """Returns the plan with the files to send, the directories that they need, and the digests that the host must
+    still have.
+
+    Raises CliError if the host has a directory in place of a file, or something else in place of a directory.
+    """
     copy = plan.copy
     directories = sorted({parent for name in sent for parent in _parents(name)})
     for name in directories:
@@ -199,7 +221,10 @@ def _with_sent(
 
 
 def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
-    """Has the host write the files while the tasks that mount them are stopped. Raises CliError."""
+    """Uploads the planned files to the host, which writes them while the tasks that mount them are stopped.
+
+    Raises CliError.
+    """
     copy = edits.copy
     emit(
         escaped(f"Sending {_shown(copy, list(edits.sent))} to {copy.ref}, which restarts the tasks that mount it")
@@ -224,6 +249,7 @@ def _send(client: Client, edits: LiveEdits, state: LiveState) -> None:
 
 
 def _found(copy: LiveCopy, name: bytes) -> Found:
+    """Returns the name, path and status of a file of the copy, in the form that an archive is made from."""
     path = copy.local_path_of(name)
     status = os.lstat(path)
     return Found(os.fsdecode(name), path, status.st_mode, status)
@@ -265,7 +291,10 @@ def _parents(name: bytes) -> list[bytes]:
 
 
 def _with_parents(digests: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """Adds the directories above the names, as a host looks only into the directories that it is asked about."""
+    """Returns the digests with an entry for each directory above their names.
+
+    A host looks only into the directories that it is asked about.
+    """
     return {parent: DIRECTORY for name in digests for parent in _parents(name)} | dict(digests)
 
 
@@ -274,6 +303,7 @@ def _route(copy: LiveCopy, action: str) -> str:
 
 
 def _baseline_info(client: Client, copy: LiveCopy) -> BaselineInfo:
+    """Fetches the stored baseline of the recorded path that contains the live path. Raises _NotComparable."""
     if not copy.record:
         raise _NotComparable("the swarm keeps no record of that path")
     too_old = f"{copy.hostname} or a manager runs an earlier release of pyswarm"
@@ -296,12 +326,17 @@ def _baseline_of(info: BaselineInfo) -> LiveBaseline:
 
 
 def _post_state(client: Client, action: str, copy: LiveCopy, info: BaselineInfo, state: LiveState) -> Any:
+    """Posts the recorded path's baseline, with ``state`` for this live path, to the route ``action``. Returns the
+    answer.
+    """
     baseline = LiveBaseline({**_baseline_of(info).paths, copy.portable: state})
     return client.post(_route(copy, action), packed(baseline), version=str(info.version))
 
 
 def _store_if_possible(client: Client, copy: LiveCopy, state: LiveState) -> None:
-    """Stores the state. A failure is ignored, as the next ``up`` then compares the same files again."""
+    """Stores the live path's state in the swarm. A failure is ignored, as the next ``up`` then compares the same
+    files again.
+    """
     try:
         _post_state(client, "baseline", copy, _baseline_info(client, copy), state)
     except (_NotComparable, DaemonError):
@@ -309,6 +344,7 @@ def _store_if_possible(client: Client, copy: LiveCopy, state: LiveState) -> None
 
 
 def _not_sent(copy: LiveCopy) -> str:
+    """Returns the first words of a warning that the copy's edits are not sent."""
     return f"edits in {copy.portable} are not sent, as it is live data at {copy.ref}"
 
 
@@ -338,6 +374,7 @@ def _scp_advice(copy: LiveCopy) -> str:
 
 
 def _shown(copy: LiveCopy, names: Sequence[bytes]) -> str:
+    """Returns the names of a few of the copy's files, as a list for a message."""
     return abridged(
         [name.decode(errors="replace") or posixpath.basename(copy.portable) for name in names], _MAX_NAMED
     )

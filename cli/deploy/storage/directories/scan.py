@@ -1,4 +1,7 @@
-"""Reads a directory of the client, to compare it with its baseline. Times say nothing: each clone has its own."""
+"""Reads a directory of the client, to compare it with its baseline.
+
+Files are compared by their digests, because each clone of a repository has its own modification times.
+"""
 
 import os
 import stat
@@ -9,21 +12,28 @@ from pyswarm.cli.composefile.cluster.mounts.walk import DIRECTORY_MODE, Found, w
 from pyswarm.cli.deploy.storage.directories.baseline import DirectoryEntry
 from pyswarm.common.volumes.file_digests import MAX_BYTES, MAX_FILES, digest_of
 
-#: It differs between clones, and changes with commands that edit nothing.
+#: The directory that is not compared. It differs between clones, and changes with commands that edit nothing.
 _REPOSITORY = ".git"
-#: The other bits follow the usual umasks.
+#: The permission bits that are compared. The other bits depend on the umask with which a clone was made.
 _MODE_BITS = stat.S_IXUSR | stat.S_IROTH
 
 
 class Scan(NamedTuple):
-    """Both are by name, and leave out the top and the directories that are volumes themselves."""
+    """The files, links and directories in a client's directory: their digests in ``entries``, and their paths in
+    ``found``.
+
+    Both are by relative name. They leave out the top, ``.git``, and the directories that are volumes themselves.
+    """
 
     entries: dict[bytes, DirectoryEntry]
     found: dict[bytes, Found]
 
 
 def scan(directory: Directory) -> Scan:
-    """Raises OSError, and ValueError for a directory that is too large or cannot be sent."""
+    """Walks a directory of the client, and returns its entries with their digests.
+
+    Raises OSError, and ValueError for a directory that is too large or cannot be sent.
+    """
     found: dict[bytes, Found] = {}
     size_bytes = 0
     for one in walk(directory.path, dict.fromkeys((*directory.inner, _REPOSITORY), DIRECTORY_MODE)):

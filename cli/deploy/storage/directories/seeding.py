@@ -1,6 +1,6 @@
-"""Makes the volumes that stand for directories of the client, and packs their files.
+"""Creates the volumes that stand for directories of the client, and packs the directories' files into archives.
 
-Each volume is restored from an archive. So it is either whole or not there, and tasks are placed on its node.
+Each volume is restored from an archive. So it is either complete or missing, and tasks are placed on its node.
 """
 
 import json
@@ -27,14 +27,18 @@ from pyswarm.common.docker.labels import STACK_LABEL
 from pyswarm.common.values.sizes import human_size
 from pyswarm.common.volumes.file_digests import EXPECTED_NAME
 
-#: Of a directory that does not exist. The user could not change its owner before the first start, as on one host.
+#: The mode of the volume for a directory that does not exist. Everyone may write to it, because the user cannot
+#: change its owner before the first start, which would be possible on a single host.
 _NEW_MODE = stat.S_IFDIR | 0o777
 _PIECE_BYTES = 256 * 1024
 _END = bytes(2 * tarfile.BLOCKSIZE)
 
 
 def seed_volumes(client: Client, project: str, seeds: list[Seed]) -> None:
-    """Raises CliError before any volume is made if a file cannot be read."""
+    """Creates a volume for each seed on the seed's host, and fills it with the files of the client's directory.
+
+    Raises CliError. If a file cannot be read, that happens before any volume is made.
+    """
     sizes = [_readable_bytes(seed.directory) for seed in seeds]
     if seeds:
         _await_interrupted(client, {seed.directory.volume for seed in seeds})
@@ -58,7 +62,10 @@ def _seed_volume(client: Client, project: str, seed: Seed) -> None:
 
 
 def upload_pieces(client: Client, operation: Any, pieces: Iterator[bytes]) -> Any:
-    """Sends the archive that an operation waits for. Returns the finished operation."""
+    """Uploads an archive, given in pieces, to the operation that waits for it. Returns the finished operation.
+
+    The operation is cancelled if the first piece cannot be read.
+    """
     joined = _joined(pieces)
     try:
         start = next(joined)
@@ -69,7 +76,10 @@ def upload_pieces(client: Client, operation: Any, pieces: Iterator[bytes]) -> An
 
 
 def archive(directory: Directory) -> Iterator[bytes]:
-    """The directory as a tar archive. After an error it has no end, so that the node refuses it."""
+    """Yields the directory as a tar archive, in pieces. Raises CliError if a file cannot be read.
+
+    After an error the archive lacks its end marker, so that the node refuses it.
+    """
     first_names: dict[tuple[int, int], str] = {}
     with _reading(directory):
         for found in _walk(directory):
@@ -79,7 +89,11 @@ def archive(directory: Directory) -> Iterator[bytes]:
 
 
 def changes_archive(directory: Directory, expected: bytes, changed: list[Found]) -> Iterator[bytes]:
-    """Likewise, what ``agent/volumes/sync`` takes: a packed ``Expected``, and the files that it names."""
+    """Yields a tar archive with edited files in pieces, in the form that ``agent/volumes/sync`` takes.
+
+    Its first member is ``expected``, a packed ``Expected``. The ``changed`` files follow, named by their
+    positions.
+    """
     member = tarfile.TarInfo(EXPECTED_NAME)
     member.size = len(expected)
     yield member.tobuf() + expected + bytes(-len(expected) % tarfile.BLOCKSIZE)
@@ -90,6 +104,9 @@ def changes_archive(directory: Directory, expected: bytes, changed: list[Found])
 
 
 def _member(name: str, found: Found, linked_to: str = "") -> Iterator[bytes]:
+    """Yields the tar header of a file, link or directory, and then any content. ``linked_to`` makes it a hard
+    link.
+    """
     member = tarfile.TarInfo(name)
     member.mode, (member.uid, member.gid) = stat.S_IMODE(found.mode), found.owner
     member.mtime = found.status.st_mtime if found.status else time.time()
@@ -111,13 +128,19 @@ def _walk(directory: Directory) -> Iterator[Found]:
 
 
 def _first_name(found: Found, first_names: dict[tuple[int, int], str]) -> str:
-    """The name under which a file with hard links was met first."""
+    """Returns the name under which a file with hard links was met first, and notes a new file in ``first_names``.
+
+    Any other file gets its own name.
+    """
     if found.status is None or found.status.st_nlink == 1:
         return found.name
     return first_names.setdefault((found.status.st_dev, found.status.st_ino), found.name)
 
 
 def _content(found: Found) -> Iterator[bytes]:
+    """Yields a file's content, padded to whole tar blocks. Raises ValueError if the file has changed since it was
+    listed.
+    """
     left_bytes = found.size_bytes
     with open(found.path, "rb") as file:
         while data := file.read(min(left_bytes, _PIECE_BYTES)):
@@ -130,7 +153,7 @@ def _content(found: Found) -> Iterator[bytes]:
 
 
 def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """Few large pieces, none of them empty, in place of many small ones."""
+    """Yields the same bytes in few large pieces, none of them empty, in place of many small pieces."""
     buffer = bytearray()
     for piece in pieces:
         buffer += piece
@@ -142,6 +165,7 @@ def _joined(pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _readable_bytes(directory: Directory) -> int:
+    """Returns the total size of the directory's files. Raises CliError if one of them cannot be opened."""
     size_bytes = 0
     with _reading(directory):
         for found in _walk(directory):
@@ -153,6 +177,7 @@ def _readable_bytes(directory: Directory) -> int:
 
 @contextmanager
 def _reading(directory: Directory) -> Iterator[None]:
+    """Turns the errors of reading the directory into CliError."""
     what = f"cannot copy {directory.portable} into a volume"
     try:
         yield
@@ -165,7 +190,10 @@ def _reading(directory: Directory) -> Iterator[None]:
 
 
 def _await_interrupted(client: Client, volumes: set[str]) -> None:
-    """The restore of an ``up`` that was interrupted takes a moment to remove what it has written."""
+    """Waits until earlier restores of these volumes have ended.
+
+    The restore of an ``up`` that was interrupted takes a moment to remove what it has written.
+    """
     for operation in client.get("/pyswarm/operations"):
         is_ours = operation["Kind"] == "restore" and operation["Name"].rpartition("/")[2] in volumes
         if is_ours and operation["State"] in ("running", "aborting"):

@@ -17,7 +17,9 @@ Spec = dict[str, Any]
 
 
 def with_placement(stack: Stack, decision: PlacementDecision) -> Stack:
-    """Returns the stack with the decision's partners, pins and labels in its services' specs."""
+    """Returns the stack with the decision's constraints, labels and ``PlacedWith`` lists in its services'
+    specs.
+    """
     specs = []
     for spec in stack.services:
         name = spec["Name"]

@@ -80,7 +80,11 @@ class Recording(NamedTuple):
 
 @dataclass
 class PlacementDecision:
-    """What ``up`` does for the project's data. The dictionaries are by the name of a service."""
+    """Where ``up`` puts a project's data: the constraints and labels to add, the volumes to fill, the paths to
+    record.
+
+    The dictionaries are by the name of a service.
+    """
 
     #: The constraint that keeps a service on the host of its data.
     pins: dict[str, str] = field(default_factory=dict)
@@ -96,7 +100,11 @@ class PlacementDecision:
 
 
 def decide(facts: PlacementFacts) -> PlacementDecision:
-    """Returns what ``up`` does for the project's data. Raises CliError if a service could start without it."""
+    """Decides on which hosts the project's data belongs, and returns the constraints, labels, seeds and records
+    for that.
+
+    Raises CliError if a service could start without its data.
+    """
     decision = PlacementDecision(partners=_earlier_partners(facts), notices=_notices_of_left_out_paths(facts))
     decision.port_hosts = port_hosts(facts)
     decision.notices += old_manager_notices(facts, decision.port_hosts)
@@ -115,7 +123,10 @@ def decide(facts: PlacementFacts) -> PlacementDecision:
 
 
 def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
-    """Returns the groups whose first host the client chooses, for which it must know which hosts have room."""
+    """Returns the groups that have no host yet, and for which the client chooses among several candidates.
+
+    The client must ask which hosts have room for these groups.
+    """
     if not facts.managers_keep_groups:
         return []
     groups = []
@@ -129,7 +140,10 @@ def groups_needing_room(facts: PlacementFacts) -> list[ServiceGroup]:
 
 
 def _refuse_groups_that_need_hosts(facts: PlacementFacts) -> None:
-    """Raises CliError if a group needs a host, for managers that are too old to list the hosts."""
+    """Raises CliError if the client would have to choose a host for any group.
+
+    It is called when the facts have no hosts, as with managers that are too old to list them.
+    """
     for group in groups_to_place(facts):
         if needs_host(facts, group):
             raise refusal(group, "the mounts need a newer release of pyswarm: upgrade the swarm")
@@ -142,7 +156,11 @@ def _place_group(
     shares: Mapping[str, str],
     volume_counts: Counter[str],
 ) -> list[PathRecords]:
-    """Adds a group's seeds, records, pins and partners to the decision. Returns the records of its paths."""
+    """Chooses a group's host, and adds the group's seeds, records, pins and partners to the decision.
+
+    Returns the records of the group's paths. The result is empty if the choice of the host is left to the
+    managers. Raises CliError.
+    """
     candidates = candidate_hosts(facts, group, shares)
     required = required_host(facts, group, candidates)
     if candidates and is_left_to_managers(facts, group):
@@ -169,7 +187,10 @@ def _place_group(
 
 
 def _seeds(facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> list[Seed]:
-    """Returns the volumes that the host gets for the group's directories. Raises CliError."""
+    """Returns a seed on ``host`` for each of the group's directories that has no volume yet.
+
+    Raises CliError if a required directory is missing, or if the host's release cannot fill volumes.
+    """
     seeds = []
     for directory in facts.directories_to_seed(group):
         if directory.missing is not None:
@@ -211,7 +232,9 @@ def _add_records(
 
 
 def _must_be_pinned(facts: PlacementFacts, records: PathRecords, candidates: Sequence[PlacementHost]) -> bool:
-    """Returns whether a group has data on its host that no record keeps it with."""
+    """Returns whether a group needs a constraint to stay on its host, as it has data there that the managers do
+    not know.
+    """
     unrecorded = records.unrecorded_paths()
     if needs_pin(facts, records.group._replace(paths=unrecorded)):
         return True
@@ -251,7 +274,10 @@ def _shown_volume(facts: PlacementFacts, volume: str) -> str:
 def _leave_unpinned(
     facts: PlacementFacts, decision: PlacementDecision, records: PathRecords, candidates: Sequence[PlacementHost]
 ) -> None:
-    """Names the partners in a group that needs no pin, and adds a notice if records replace an earlier pin."""
+    """Handles a group that needs no constraint: adds its services' partners to the decision.
+
+    It also adds a notice if records of paths replace a constraint that an earlier ``up`` has added.
+    """
     group = records.group
     if facts.managers_keep_groups:
         decision.partners |= _new_partners(facts, group)
@@ -267,7 +293,8 @@ def _leave_unpinned(
 def _new_partners(facts: PlacementFacts, group: ServiceGroup) -> dict[str, list[str]]:
     """Returns the partners of each service of the group whose first task will create a volume.
 
-    Services are created one after the other, and the first must not get a host that suits only itself.
+    Partners are the services that share one of its volumes or run in its network namespace. Services are created
+    one after the other, and the first must not get a host that suits only itself.
     """
     sent_names = [name for name in facts.wanted_names(group) if facts.wanted[name].is_sent]
     partners: dict[str, list[str]] = {}
@@ -284,7 +311,8 @@ def _new_partners(facts: PlacementFacts, group: ServiceGroup) -> dict[str, list[
 
 
 def _earlier_partners(facts: PlacementFacts) -> dict[str, list[str]]:
-    """Returns the partners that deployed services keep although their volumes exist, so that no spec changes.
+    """Returns the partners (``PlacedWith``) that deployed services keep once their volumes exist, so that no spec
+    changes.
 
     A partner that has left the group is dropped, or tasks would wait for it after the volumes were removed.
     """
@@ -308,7 +336,11 @@ def _creates_volume(facts: PlacementFacts, group: ServiceGroup, name: str) -> bo
 def _add_share_uses(
     facts: PlacementFacts, decision: PlacementDecision, split: SplitGroup, backup_notices: Notices
 ) -> None:
-    """Adds the paths that are on network file systems to their services' labels. They get no backups."""
+    """Adds the paths that are on network file systems to the decision's ``path_uses``, from which the labels are
+    made.
+
+    Each such path that is written also gets a notice that it has no backups.
+    """
     for key in facts.wanted_keys(split.whole):
         for path, is_written in facts.storage.singles[key].paths.items():
             if path not in split.shares:
@@ -336,7 +368,9 @@ def _add_backup_notices(facts: PlacementFacts, records: PathRecords, backup_noti
 
 
 def _notices_of_left_out_paths(facts: PlacementFacts) -> list[str]:
-    """Returns a notice for each written path that the Compose file alone keeps from having its own backups."""
+    """Returns a notice for each written path that gets no backups of its own, for a reason that the Compose file
+    shows.
+    """
     notices = Notices()
     for mount in facts.storage.host_paths:
         if not mount.has_data or not mount.left_out or facts.name_of(mount.service) not in facts.wanted:

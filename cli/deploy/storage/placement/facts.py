@@ -89,7 +89,7 @@ class WantedService(NamedTuple):
 
 
 class DeployedService(NamedTuple):
-    """What an earlier ``up`` has decided for a service that is in the swarm."""
+    """The placement that an earlier ``up`` has given to a service that is in the swarm, as its spec records it."""
 
     #: The constraint that was added for the service's data. Empty if there is none.
     pin: str
@@ -101,7 +101,9 @@ class DeployedService(NamedTuple):
 
 
 class PlacementFacts(NamedTuple):
-    """Everything that the decision depends on."""
+    """The project's services, and the swarm's volumes and hosts, from which ``up`` decides where the data
+    belongs.
+    """
 
     project: str
     storage: ProjectStorage
@@ -160,7 +162,7 @@ class PlacementFacts(NamedTuple):
         return None
 
     def existing_volumes(self, group: ServiceGroup) -> dict[str, Sequence[VolumeOnNode]]:
-        """Returns the copies of those of the group's volumes that exist on some host, by the volume's name."""
+        """Returns the copies of each of the group's volumes that exists on some host, by the volume's name."""
         return {volume: self.copies[volume] for volume in group.volumes if volume in self.copies}
 
     def unrecorded_volumes(self, group: ServiceGroup) -> list[str]:
@@ -183,7 +185,9 @@ class PlacementFacts(NamedTuple):
         return directories
 
     def is_new(self, group: ServiceGroup) -> bool:
-        """Returns whether this ``up`` creates one of the group's services, or seeds one of its volumes."""
+        """Returns whether this ``up`` creates one of the group's services, or fills a new volume from one of its
+        directories.
+        """
         has_new_service = any(name not in self.deployed for name in self.wanted_names(group))
         return has_new_service or bool(self.directories_to_seed(group))
 

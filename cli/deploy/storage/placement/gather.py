@@ -54,7 +54,10 @@ def gather_facts(
     volumes: Sequence[Volume],
     server_id: str,
 ) -> PlacementFacts:
-    """Returns the facts for a stack. The hosts are asked only about the groups whose placement depends on them."""
+    """Returns the facts from which a stack's data is placed: its services, the volumes, and what the hosts have.
+
+    The hosts are asked only about the groups whose placement depends on them.
+    """
     specs = {spec["Name"]: spec for spec in stack.services}
     facts = PlacementFacts(
         project=stack.name,
@@ -82,6 +85,7 @@ def _wanted_service(spec: Spec, *, is_sent: bool) -> WantedService:
 
 
 def _has_one_task(spec: Spec) -> bool:
+    """Returns whether the service runs at most one task at a time."""
     mode = spec.get("Mode", {})
     if "Global" in mode or "GlobalJob" in mode:
         return False
@@ -91,6 +95,7 @@ def _has_one_task(spec: Spec) -> bool:
 
 
 def _answers_only_on_its_host(spec: Spec) -> bool:
+    """Returns whether the service publishes a port in mode ``host``, or uses the host's network."""
     ports = spec.get("EndpointSpec", {}).get("Ports", ())
     networks = spec["TaskTemplate"].get("Networks", ())
     has_host_port = any(port.get("PublishMode") == "host" for port in ports)
@@ -128,7 +133,9 @@ def _copies_by_name(volumes: Sequence[Volume]) -> dict[str, list[VolumeOnNode]]:
 
 
 def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
-    """Adds the nodes to the facts: which services may run on them, and what they have at the groups' paths."""
+    """Asks the swarm which services may run on each node and what it has at the groups' paths, and returns the
+    facts with that.
+    """
     groups = groups_to_place(facts)
     if not groups:
         return facts
@@ -153,7 +160,9 @@ def _with_hosts(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]
 
 
 def _with_room(client: Client, facts: PlacementFacts, specs: Mapping[str, Spec]) -> PlacementFacts:
-    """Adds to the facts on which nodes the scheduler finds no room for the groups that get their first host."""
+    """Asks the scheduler which nodes have no room for each group that gets its first host, and returns the facts
+    with that.
+    """
     full_node_ids = {}
     # One request for each group, because the leader limits the number of tasks in a request.
     for group in groups_needing_room(facts):

@@ -19,7 +19,11 @@ from pyswarm.common.docker.recorded_paths import is_below
 
 
 class SplitGroup(NamedTuple):
-    """A group of the Compose file, and what the hosts' answers make of it."""
+    """A group of services that share data in the Compose file, and the smaller groups into which it splits.
+
+    It splits at paths on network file systems, and at parent directories whose inner paths have moved to other
+    hosts.
+    """
 
     whole: ServiceGroup
     #: The network file system that a path is on, by path.
@@ -46,7 +50,10 @@ def groups_to_place(facts: PlacementFacts) -> list[ServiceGroup]:
 
 
 def split_groups(facts: PlacementFacts) -> list[SplitGroup]:
-    """Returns the groups to place, each split at its shares and at the parents whose paths have moved away."""
+    """Returns the groups to place, each split into the parts that get one host.
+
+    A group splits at paths on network file systems, and at parent directories whose inner paths have moved away.
+    """
     splits = []
     shares: dict[str, str] = {}
     for whole in groups_to_place(facts):
@@ -77,9 +84,10 @@ def movable_parts(facts: PlacementFacts, group: ServiceGroup) -> list[ServiceGro
 
 
 def candidate_hosts(facts: PlacementFacts, group: ServiceGroup, shares: Mapping[str, str]) -> list[PlacementHost]:
-    """Returns the hosts that meet the group's constraints and have its shares mounted, or do not answer.
+    """Returns the hosts that meet the group's constraints, and that have its network file systems mounted or do
+    not answer.
 
-    If no such host has the shares, all hosts that meet the constraints are returned.
+    If there is no such host, all hosts that meet the constraints are returned.
     """
     allowed = facts.allowed_hosts(group)
     share_paths = [path for key in group.services for path in facts.storage.singles[key].paths if path in shares]
@@ -144,7 +152,9 @@ def _has_come_apart(facts: PlacementFacts, group: ServiceGroup, parts: Sequence[
 
 
 def _present_places(facts: PlacementFacts, group: ServiceGroup) -> set[str]:
-    """Returns the constraints of the hosts to which records, used volumes or a pin hold the group."""
+    """Returns a constraint for each host on which the group has recorded paths or used volumes, or to which it is
+    pinned.
+    """
     node_ids: set[str] = set()
     for hosts in facts.hosts_with_records(group).values():
         node_ids.update(host.id for host in hosts)

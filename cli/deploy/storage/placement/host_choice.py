@@ -47,7 +47,11 @@ def choose_host(
     required: PlacementHost | None,
     volume_counts: Counter[str],
 ) -> HostChoice:
-    """Returns the group's host. ``volume_counts`` are by the ID of a node. Raises CliError."""
+    """Returns the candidate on which the group's data is or will be put, by the steps at the top of this module.
+
+    ``volume_counts`` has the number of volumes on each node, by its ID. Raises CliError if no candidate fits, or
+    if it is in doubt which host has the data.
+    """
     if not candidates:
         raise refusal(group, "no host meets all placement constraints, and the data needs one")
     if required is None:
@@ -209,7 +213,12 @@ def _with_files(
     *,
     is_settled: bool,
 ) -> list[PlacementHost]:
-    """Returns the hosts that have data at the path. Raises CliError if only other candidates have it."""
+    """Returns those of ``hosts`` that have data at the path. Raises CliError if only other candidates have data
+    there.
+
+    ``is_settled`` says that the group has its host already. Then, if none has data, a host counts unless it has
+    reported the path as missing.
+    """
     having = [host for host in hosts if host.has_data(path)]
     if not having and is_settled:
         # A group that has its host already may not have written anything there yet.
@@ -225,14 +234,16 @@ def _with_files(
 def _port_host_among(
     facts: PlacementFacts, group: ServiceGroup, hosts: Sequence[PlacementHost]
 ) -> list[PlacementHost]:
-    """Returns those of the hosts on which clients expect the ports of one of the group's services."""
+    """Returns the hosts among ``hosts`` on which clients expect the ports of one of the group's services."""
     by_service = port_hosts(facts)
     node_ids = {by_service[name] for name in facts.wanted_names(group) if name in by_service}
     return [host for host in hosts if host.id in node_ids]
 
 
 def _available(facts: PlacementFacts, group: ServiceGroup, hosts: list[PlacementHost]) -> list[PlacementHost]:
-    """Returns the hosts that take tasks. If none does, refuses a new group and returns all hosts otherwise."""
+    """Returns the hosts that take tasks. If none does, raises CliError for a new group, and returns all hosts for
+    any other.
+    """
     available = [host for host in hosts if not host.why_unavailable]
     if not available and facts.is_new(group):
         raise refusal(
@@ -251,7 +262,11 @@ def _best_for_new_data(
     *,
     writes_paths: bool,
 ) -> PlacementHost:
-    """Returns the host that suits a group best whose paths have no data on any host."""
+    """Returns the best host for a group whose paths have no data on any host.
+
+    It prefers a host that can fill volumes, has room for the tasks, can record written paths, and has the fewest
+    volumes, in that order.
+    """
     full_node_ids = facts.full_node_ids.get(group.services, frozenset())
 
     def drawbacks(host: PlacementHost) -> tuple[bool, bool, bool, int]:

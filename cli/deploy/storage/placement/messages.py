@@ -10,7 +10,9 @@ CHOOSE_A_HOST = "choose a host with a constraint under deploy.placement, such as
 
 
 def refusal(group: ServiceGroup, text: str) -> CliError:
-    """Returns the error that refuses a group: the keys of its services, and then the text."""
+    """Returns the error with which ``up`` refuses a group. Its message is the keys of the group's services, and
+    the text.
+    """
     return CliError(f"{', '.join(group.services)}: {text}")
 
 

@@ -13,7 +13,7 @@ from pyswarm.common.docker.recorded_paths import PathUse, is_below, is_within
 
 
 class PathRecords:
-    """The records that the paths of ``group`` have on ``host`` after this ``up``."""
+    """Tells which of a group's paths are recorded as volumes on ``host`` after this ``up``, and which are not."""
 
     def __init__(self, facts: PlacementFacts, group: ServiceGroup, host: PlacementHost) -> None:
         self.group = group
@@ -39,7 +39,11 @@ class PathRecords:
         return paths
 
     def unrecorded_paths(self) -> dict[str, bool]:
-        """Returns the part of the group's ``paths`` that only a pin can keep the group with."""
+        """Returns the group's paths that no record covers, each with whether it is written.
+
+        Only a constraint can keep the group with these paths. A cache that only one service uses is left out, as
+        it may be lost.
+        """
         unrecorded = set()
         for mount in self._mounts:
             may_be_lost = mount.is_cache and self._is_private(mount)
@@ -73,9 +77,10 @@ class PathRecords:
         return left_out_notice(mount.path, why) if why else ""
 
     def labels_that_unpin(self, scarce_paths: set[str]) -> list[str]:
-        """Returns the labels with which the group would need no pin, so that its recorded paths could fail over.
+        """Returns the labels that the user could add so that the group needs no constraint, and its recorded paths
+        can fail over.
 
-        ``scarce_paths`` are those that only some hosts have. The result is empty if no labels would help.
+        ``scarce_paths`` are the paths that only some hosts have. The result is empty if no labels would help.
         """
         if not self._recorded:
             return []
@@ -96,7 +101,9 @@ class PathRecords:
         return list(labels.values())
 
     def _recordable_paths(self, *, may_add: bool) -> set[str]:
-        """Returns the wanted paths that have a record on the host, or to which the host can give one."""
+        """Returns the paths that should be recorded, and that have a record on the host or, with ``may_add``, can
+        get one.
+        """
         paths = set()
         for mount in self._mounts:
             details = self.host.details(mount.path)
@@ -105,7 +112,11 @@ class PathRecords:
         return paths
 
     def _paths_behind_links(self, recordable: set[str]) -> dict[str, str]:
-        """Returns, by path, the record that would cover the path but contains only a symbolic link to it."""
+        """Returns the mounted paths to which a symbolic link leads out of a recorded directory, each with that
+        directory.
+
+        The directory's record contains only the link, and not the path's files.
+        """
         linked_from = {}
         for mount in self._mounts:
             details = self.host.details(mount.path)

@@ -11,7 +11,8 @@ from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts, Placement
 
 
 def needs_pin(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the managers could start one of the group's tasks away from data that the group writes.
+    """Returns whether a group needs a constraint, as the managers could start one of its tasks away from data that
+    it writes.
 
     All paths of ``group`` count as paths without a record.
     """
@@ -47,7 +48,11 @@ def is_only_on_some_hosts(path: str, hosts: Sequence[PlacementHost]) -> bool:
 
 
 def _joins_volume_of_others(facts: PlacementFacts, group: ServiceGroup) -> bool:
-    """Returns whether the group has come to a volume of other services. Release 0.3 leads no new task there."""
+    """Returns whether the group mounts an existing volume that other services use, and is new to it or pinned
+    already.
+
+    Managers of release 0.3 do not place a new service's task on the host of such a volume.
+    """
     users: set[str] = set()
     for copies in facts.existing_volumes(group).values():
         for copy in copies:

@@ -19,8 +19,10 @@ if TYPE_CHECKING:
 
 
 class Placed(NamedTuple):
-    """A stack whose specs have the constraints and labels that its data needs. The caller must fill the ``seeds``
-    and send the ``recordings`` before it sends the services."""
+    """The result of placement: a stack whose specs have the constraints and labels that its data needs.
+
+    The caller must fill the ``seeds`` and send the ``recordings`` before it sends the services.
+    """
 
     stack: Stack
     seeds: list[Seed]

@@ -9,7 +9,10 @@ from pyswarm.cli.deploy.storage.placement.facts import PlacementFacts
 
 
 def port_hosts(facts: PlacementFacts) -> dict[str, str]:
-    """Returns the ID of each service's port host, by the service's name. Most services have none."""
+    """Returns the ID of the node on which each service must stay for its ports, by the service's name.
+
+    Most services have no such node, and are left out.
+    """
     project_node_id = _port_host_of_project(facts)
     node_ids = {}
     for name, service in facts.wanted.items():
@@ -26,7 +29,9 @@ def port_hosts(facts: PlacementFacts) -> dict[str, str]:
 
 
 def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list[str]:
-    """Returns a notice for each service with a port host, while a manager may lead that ignores the label."""
+    """Returns a notice for each service in ``node_ids``, if some manager is too old to keep services on their port
+    hosts.
+    """
     old_managers = sorted(member.name for member in facts.members.values() if member.is_old_manager)
     if not old_managers:
         return []
@@ -41,6 +46,10 @@ def old_manager_notices(facts: PlacementFacts, node_ids: dict[str, str]) -> list
 
 
 def _port_host_of_project(facts: PlacementFacts) -> str:
-    """Returns the port host of the project's other services, or else its former server if that is in the swarm."""
+    """Returns the ID of the port host of a deployed service, or else of the server from which the project has
+    moved in.
+
+    Only nodes that are still in the swarm count. The result is empty if there is none.
+    """
     candidates = [facts.deployed[name].port_host_id for name in sorted(facts.deployed)] + [facts.server_id]
     return next((node_id for node_id in candidates if node_id in facts.members), "")

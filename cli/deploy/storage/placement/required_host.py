@@ -18,7 +18,8 @@ _START_WITHOUT_DATA = "run 'pyswarm compose down' first to start without that da
 def required_host(
     facts: PlacementFacts, group: ServiceGroup, candidates: Sequence[PlacementHost]
 ) -> PlacementHost | None:
-    """Returns the host that the group must use, or None if the group has no such host.
+    """Returns the server from which the group is moving in, or else the host of its recorded paths. None if it has
+    neither.
 
     ``candidates`` are the hosts on which the group may run. Raises CliError if its data is out of their reach.
     """
@@ -119,7 +120,11 @@ def _host_with_users_copy(
     recorded_on: PlacementHost,
     candidates: Sequence[PlacementHost],
 ) -> PlacementHost:
-    """Returns the candidate to which the user has copied the recorded paths. Raises CliError if in doubt."""
+    """Returns the candidate to which the user has copied the recorded paths.
+
+    Raises CliError if no candidate has such a copy, if several have one, or if this ``up`` does not update all the
+    group's services.
+    """
     copied_to = []
     # The records follow the copy, so all services that use them must be updated in this ``up``.
     if all(facts.wanted[name].claims_data for name in facts.wanted_names(group)):
@@ -139,7 +144,11 @@ def _host_with_users_copy(
 
 
 def _has_users_copy(host: PlacementHost, recorded_on: PlacementHost, paths: Collection[str]) -> bool:
-    """Returns whether the host has data that the swarm does not know, wherever ``recorded_on`` may have data."""
+    """Returns whether the host seems to have a copy of the paths that the user has made by hand.
+
+    The host must be able to record paths, and have neither a record nor an outdated copy of any of them. It must
+    have data at each path, except where ``recorded_on`` has an empty directory.
+    """
     if not host.can_record_paths:
         return False
     for path in paths:

@@ -23,7 +23,11 @@ if TYPE_CHECKING:
 
 
 def require_sent_files(stack: Stack, storage: ProjectStorage, deployed: Mapping[str, Service]) -> None:
-    """A clone may lack files that another one has sent, such as keys. They must not become empty directories."""
+    """Raises CliError if a path is missing on this machine, and an empty directory would replace what an earlier
+    ``up`` sent.
+
+    A clone of the project may lack files that another clone has sent, such as keys.
+    """
     wanted = {secret.spec["Name"] for secret in stack.secrets}
     for service, target, portable in storage.absent:
         for name, present, _ in _updated(stack, deployed):
@@ -39,7 +43,12 @@ def require_sent_files(stack: Stack, storage: ProjectStorage, deployed: Mapping[
 def require_same_volumes(
     stack: Stack, storage: ProjectStorage, seeds: list[Directory], deployed: Mapping[str, Service]
 ) -> None:
-    """On one host, data follows a directory that is renamed or spelled differently. A volume does not."""
+    """Raises CliError if a service would leave the volume of a ``./directory`` behind, as the mount's source has
+    changed.
+
+    The new source is a directory that would get a new volume, or the same directory written as an absolute path.
+    On a single host, data follows a directory that is renamed or spelled differently, but a volume does not.
+    """
     new = {directory.volume: directory.portable for directory in seeds}
     for name, present, wanted in _updated(stack, deployed):
         successors = {mount["Target"]: mount.get("Source", "") for mount in wanted.get("Mounts", ())}
@@ -56,7 +65,9 @@ def require_same_volumes(
 
 
 def _updated(stack: Stack, deployed: Mapping[str, Service]) -> Iterator[tuple[str, ContainerSpec, ContainerSpec]]:
-    """Each of the stack's services that exists, with its present and its new container spec."""
+    """Yields the name, the deployed container spec and the new container spec of each service that is in the swarm
+    already.
+    """
     for spec in stack.services:
         if (service := deployed.get(spec["Name"])) is not None:
             present = service["Spec"]["TaskTemplate"]["ContainerSpec"]
@@ -64,7 +75,12 @@ def _updated(stack: Stack, deployed: Mapping[str, Service]) -> Iterator[tuple[st
 
 
 def require_unmounted(seeds: list[Directory], deployed: Mapping[str, Service]) -> None:
-    """``stack deploy`` takes a relative path for the host's, so a stack that is taken over has its data there."""
+    """Raises CliError if a directory would be copied into a new volume while a deployed service writes to that
+    path of its host.
+
+    ``stack deploy`` treats a relative path as a path of the host, so a stack that is taken over has its data
+    there.
+    """
     for name, service in deployed.items():
         for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
             for directory in seeds if mount["Type"] == "bind" and not mount.get("ReadOnly") else ():
@@ -78,8 +94,12 @@ def require_unmounted(seeds: list[Directory], deployed: Mapping[str, Service]) -
 def check_earlier(
     project: str, storage: ProjectStorage, volumes: list[Volume], seeds: list[Directory]
 ) -> Iterator[str]:
-    """Compares the mounts with the volumes of earlier versions of the file. Raises CliError where a directory
-    would hide their data, and yields a notice where the file asks for the client's files instead."""
+    """Compares the project's directories with the volumes that earlier versions of the Compose file have made for
+    directories.
+
+    Raises CliError if a directory would hide the data in such a volume. Yields a notice for each volume that is
+    now unused, because its directory is read-only and is sent from this machine.
+    """
     for volume in volumes:
         labels = volume["Labels"] or {}
         if labels.get(STACK_LABEL) != project or SOURCE_LABEL not in labels:
