@@ -1,4 +1,4 @@
-"""Backups of volumes, and the orders with which nodes make and read them."""
+"""Backups of volumes, the orders with which nodes make and read backups, and the results of these orders."""
 
 import enum
 from datetime import datetime
@@ -15,40 +15,50 @@ _Bytes = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
 class BackupSpec(Object, frozen=True):
-    """The volume as it was when it was backed up. ``labels`` have its stack."""
+    """Describes the volume that a backup was made of, as the volume was at that time."""
 
     name: str = ""
+    #: The host that had the volume.
     hostname: str = ""
+    #: Labels of the volume, among them the label of its stack.
     labels: dict[str, str] = {}
     settings: VolumeSettings = VolumeSettings()
+    #: Where the volume was mounted, if it was made for a ``VOLUME`` of an image.
     image_mount: Annotated[ImageMount | None, Since(4)] = None
 
 
 class Snapshot(Object, frozen=True):
-    """A restic snapshot: the size of its files, and by how much its repository grew. A node reports this."""
+    """A restic snapshot, which holds the data of one backup, as the node that made it has reported it."""
 
     id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+    #: The total size of the snapshot's files.
     size_bytes: _Bytes = 0
+    #: By how much the snapshot made its repository grow.
     added_bytes: _Bytes = 0
     #: How many device files were left out.
     skipped_devices: _Bytes = 0
-    #: What the files take of a disk, where holes and further hard links take nothing; 0 if it is not known.
+    #: The disk space of the files, without the holes of sparse files and with hard links counted once; 0 if it is
+    #: not known.
     disk_bytes: Annotated[_Bytes, Since(6)] = 0
 
 
 class BackupState(enum.Enum):
-    """What is known of a backup's data. A ``SUSPECT`` one shares its repository with damage, and was not read
-    since that was found."""
+    """Whether a backup's data is intact, as far as the managers know."""
 
     GOOD = "good"
+    #: The backup may be damaged, and waits to be verified: for example, damage was found in its repository.
     SUSPECT = "suspect"
     DAMAGED = "damaged"
+    #: The store no longer has the backup.
     MISSING = "missing"
 
 
 class Backup(Object, frozen=True):
-    """The managers' record of a backup. Retention goes by these, never by what a repository lists, which a node
-    could have filled with false snapshots."""
+    """The managers' record of one backup of one volume.
+
+    Retention goes by these records, and never by what a repository lists, because a node could have filled the
+    repository with false snapshots.
+    """
 
     id: str
     snapshot: Snapshot
@@ -56,143 +66,167 @@ class Backup(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     spec: Annotated[BackupSpec, Since(3)] = BackupSpec()
+    #: The restic repository that has the snapshot.
     repository: Repository = Repository()
     #: All that was written before this time is in the backup.
     started_at: datetime = EPOCH
+    #: When the backup was last verified; None if it never was.
     verified_at: datetime | None = None
-    #: Only scheduled backups expire.
+    #: Whether a schedule made the backup. Retention rules such as ``7d,4w`` apply only to scheduled backups.
     is_scheduled: bool = False
-    #: Users no longer see it. The record stays until its data is deleted.
+    #: Whether the backup was removed, so that users no longer see it. The record stays until the data is deleted.
     is_removed: bool = False
     state: Annotated[BackupState, Since(4)] = BackupState.GOOD
-    #: restic would reuse the damaged data, so the repository gets no further backup.
+    #: Whether damage was found in the repository. restic would reuse the damaged data, so the repository gets no
+    #: further backup.
     is_repository_damaged: Annotated[bool, Since(4)] = False
     #: When the backup, or a part of its repository, was last examined.
     checked_at: Annotated[datetime | None, Since(4)] = None
-    #: How many parts of its repository were read by then, which decides on the next one.
+    #: How many parts of the repository had been read by ``checked_at``. The count selects the part to read next.
     checked_parts: Annotated[int, Since(4)] = 0
 
     @property
     def is_good(self) -> bool:
-        """Whether it counts as a copy of its volume."""
+        """Whether the backup counts as a copy of its volume: it is not removed, and its state is ``GOOD``."""
         return not self.is_removed and self.state is BackupState.GOOD
 
-    #: Made by the swarm's default schedule.
+    #: Whether the swarm's default schedule made the backup.
     is_default: Annotated[bool, Since(4)] = False
-    #: That of the volume's ``Survey`` before a default backup, or one of a set.
+    #: The ``Survey.fingerprint`` of the volume before the backup. Only default backups and those of a set have
+    #: one.
     fingerprint: Annotated[str, Since(4)] = ""
-    #: When the volume was last found to have that fingerprint still.
+    #: When the volume was last found to still have that fingerprint, and so to need no new backup.
     unchanged_at: Annotated[datetime | None, Since(4)] = None
-    #: Set on a default backup whose volume was removed.
+    #: When the backup is deleted. Set once the volume is removed, if the backup ``expires_with_volume``.
     expires_at: Annotated[datetime | None, Since(4)] = None
-    #: Takes the place of a ``started_at`` that was found to be in the future. That stays as it is, since the clock
-    #: that found it so may have been the wrong one.
+    #: The corrected time of a backup whose ``started_at`` was found to be in the future. ``started_at`` stays as
+    #: it is, because the clock that found the error may itself have been wrong.
     redated_at: Annotated[datetime | None, Since(5)] = None
-    #: The backups that show the same moment, this one among them: the ``started_at`` of each, by its volume's
-    #: ``uid``. That of an unchanged volume is an earlier one, and so in several sets. Empty if it was made alone.
+    #: The backups that show the same moment, including this backup: the ``started_at`` of each, by its volume's
+    #: ``uid``. An unchanged volume contributes an earlier backup, which is therefore in several sets. Empty if
+    #: this backup was made alone.
     backup_set: Annotated[dict[str, datetime], Since(5)] = {}
-    #: Set on a copy that a further host has of a backup: that backup's ID, whose own record may be gone.
+    #: If this record is for a copy of a backup on a further host: the ID of the original, whose own record may be
+    #: gone.
     copy_of: Annotated[str, Since(5)] = ""
-    #: Only this copy ``is_removed``, or another one stands for the backup's removal.
+    #: Whether ``is_removed`` means only that this copy is deleted. The backup then either lives on in other
+    #: copies, or the record of another copy stands for its removal.
     is_dropped: Annotated[bool, Since(5)] = False
-    #: Made before a deployment. It expires once no project's history names it, unless it is its volume's newest.
+    #: Whether the backup was made before a deployment. It expires once no project's history names it, unless it is
+    #: its volume's newest backup.
     is_for_deployment: Annotated[bool, Since(5)] = False
 
     @property
     def expires_with_volume(self) -> bool:
-        """Whether nobody has asked for it, so that it goes a week after its volume."""
+        """Whether the backup is deleted a week after its volume is removed, which holds for backups that no user
+        has asked for.
+        """
         return self.is_default or self.is_for_deployment
 
     @property
     def original_id(self) -> str:
-        """The ID that users know, which all copies share."""
+        """The ID by which users know the backup. All copies of a backup share it."""
         return self.copy_of or self.id
 
     @property
     def may_be_intact(self) -> bool:
-        """Whether it is good, or only waits to be verified."""
+        """Whether the backup is not removed, and is either good or only waits to be verified."""
         return not self.is_removed and self.state in (BackupState.GOOD, BackupState.SUSPECT)
 
     @property
     def made_at(self) -> datetime:
-        """The time by which backups are ordered."""
+        """When the backup was started, after any correction for a wrong clock. Backups are ordered by this
+        time.
+        """
         return self.redated_at or self.started_at
 
     @property
     def fresh_at(self) -> datetime:
-        """The latest time at which the volume is known to have had no other data."""
+        """The latest time at which the volume is known to have had exactly the data of this backup."""
         return self.unchanged_at or self.made_at
 
 
 class Survey(Object, frozen=True):
-    """The disk space of a volume's files, and a hash that changes with any of them. A node reports this."""
+    """A node's measurement of a volume: the disk space of its files, and a fingerprint that shows whether any file
+    has changed.
+    """
 
     size_bytes: _Bytes = 0
-    #: Empty if the files could not be listed.
+    #: A hash that changes with any of the files; empty if the files could not be listed.
     fingerprint: Annotated[str, msgspec.Meta(max_length=64)] = ""
 
 
 class BackupResult(Object, frozen=True):
-    """A backup, and for how long containers were paused for it. Without a ``snapshot`` that was too short."""
+    """A node's result of backing up one volume: the snapshot, and for how long containers were paused for it."""
 
+    #: None if the allowed pause was too short to copy the volume.
     snapshot: Snapshot | None = None
     error: str = ""
     pause_s: float = 0.0
-    #: The first few paths that restic will not restore as they were, and how many there are.
+    #: The first few paths that restic will not restore as they were.
     altered: Annotated[tuple[Annotated[str, msgspec.Meta(max_length=200)], ...], msgspec.Meta(max_length=3)] = ()
+    #: How many such paths there are in all.
     altered_count: _Bytes = 0
 
 
 class BackupOrder(Object, frozen=True):
-    """Has a node back up one of its volumes. With a ``max_pause_s`` of 0 it pauses no container."""
+    """The order for a node to back up one of its volumes."""
 
     volume: str
     grant: RepositoryGrant
+    #: For how long the node may pause the volume's containers; with 0 it pauses none.
     max_pause_s: float = 0.0
-    #: The node answers with a ``BackupResult`` in place of a ``Snapshot``.
+    #: Whether the node answers with a ``BackupResult`` instead of a ``Snapshot``.
     reports_pause: bool = False
-    #: Of a path: ``Volume.mount_point``.
+    #: If the volume is a path of the host: its ``Volume.mount_point``.
     mount_point: str = ""
-    #: The node makes no temporary copy of more data than this; 0 is no limit.
+    #: The most data of which the node makes a temporary copy; 0 is no limit.
     max_size_bytes: int = 0
 
 
 class BackupSetOrder(Object, frozen=True):
-    """Has a node back up volumes at one moment. The keys are their names."""
+    """The order for a node to back up several volumes so that the backups show one moment. All dictionaries are by
+    the name of the volume.
+    """
 
     grants: dict[str, RepositoryGrant]
     max_pause_s: float = 0.0
-    #: A volume that still has this fingerprint needs no new backup.
+    #: The fingerprint of each volume's last backup. A volume that still has this fingerprint needs no new backup.
     fingerprints: dict[str, str] = {}
-    #: The operation's previous job has copied the volumes, and only those copies may be stored.
+    #: Whether the operation's previous job has copied the volumes. Only those copies may then be stored.
     is_captured: bool = False
-    #: Of paths: ``Volume.mount_point``.
+    #: For volumes that are paths of the host: their ``Volume.mount_point``.
     mount_points: dict[str, str] = {}
-    #: As ``BackupOrder.max_size_bytes``.
+    #: For each volume, the most data of which the node makes a temporary copy.
     max_sizes_bytes: dict[str, int] = {}
 
 
 class BackupSetResult(Object, frozen=True):
-    """What became of each volume, by name. If the pause was too short for one, no other is ``made``."""
+    """A node's result of a ``BackupSetOrder``: for each volume, by name, a new backup, no change, or an error."""
 
+    #: If the pause was too short for one volume, no other volume is listed here.
     made: dict[str, BackupResult] = {}
     unchanged: tuple[str, ...] = ()
     errors: dict[str, str] = {}
 
 
 class ReadOrder(Object, frozen=True):
-    """Has a node read a backup: to verify it, or to send its archive on ``stream``."""
+    """The order for a node to read a backup, either to verify it or to send it as an archive on ``stream``."""
 
     backup: Backup
     grant: RepositoryGrant
     stream: StreamEnd | None = None
-    #: The one file or directory that the archive has, relative to the volume; empty for all.
+    #: The one file or directory to put into the archive, relative to the volume; empty for the whole volume.
     path: str = ""
 
 
 class CheckOrder(Object, frozen=True):
-    """Has a node look for damage: in all data of ``snapshot``, or else in the structure of the repository and in
-    one of ``parts`` of its data. The result describes the damage, and is empty without any."""
+    """The order for a node to look for damage in a repository.
+
+    With a ``snapshot``, the node reads all data of that snapshot. Otherwise it checks the repository's structure,
+    divides the data into ``parts``, and reads the part with the number ``part``. The job's result describes the
+    damage, and is empty if there is none.
+    """
 
     grant: RepositoryGrant
     snapshot: Snapshot | None = None
@@ -201,7 +235,9 @@ class CheckOrder(Object, frozen=True):
 
 
 class RestoreOrder(Object, frozen=True):
-    """Has a node create a volume from a backup, or from the archive that comes on a stream."""
+    """The order for a node to create a volume, either from a ``backup`` or from an ``archive`` that arrives on a
+    stream.
+    """
 
     volume: str
     settings: VolumeSettings = VolumeSettings()
@@ -211,7 +247,9 @@ class RestoreOrder(Object, frozen=True):
 
 
 class CopyOrder(Object, frozen=True):
-    """Has a manager's node copy snapshots to a repository, which it creates if need be."""
+    """The order for a manager's node to copy snapshots from one repository to another, which the node creates if
+    necessary.
+    """
 
     source: RepositoryGrant
     target: RepositoryGrant
@@ -219,14 +257,16 @@ class CopyOrder(Object, frozen=True):
 
 
 class CopyResult(Object, frozen=True):
-    """The ID in the target of each snapshot that is there now, by its ID in the source, and why others are not."""
+    """A node's result of a ``CopyOrder``."""
 
+    #: For each snapshot that the target has now: its ID in the target, by its ID in the source.
     snapshot_ids: dict[str, str] = {}
+    #: Why the other snapshots were not copied.
     error: str = ""
 
 
 class PruneOrder(Object, frozen=True):
-    """Has a manager's node delete snapshots."""
+    """The order for a manager's node to delete snapshots from a repository."""
 
     grant: RepositoryGrant
     snapshot_ids: tuple[str, ...] = ()

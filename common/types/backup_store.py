@@ -1,4 +1,4 @@
-"""Where backups are kept, and what a node may do there."""
+"""The stores and repositories in which backups are kept, and the grants that let a node use a repository."""
 
 import enum
 from datetime import datetime
@@ -8,7 +8,7 @@ from pyswarm.common.types.base import EPOCH, Object, Since
 
 
 class S3Credentials(Object, frozen=True):
-    """The key of an S3 store. Only managers have it."""
+    """The access key and secret key of an S3 store. Only managers have them."""
 
     access_key: str = ""
     secret_key: str = ""
@@ -18,7 +18,7 @@ class S3Credentials(Object, frozen=True):
 
 
 class BackupStore(Object, frozen=True):
-    """An S3 bucket, or a prefix in one. Clients never get ``credentials``."""
+    """A named place for backups in S3: a bucket, or a prefix in a bucket. Clients never get ``credentials``."""
 
     name: str
     url: str = ""
@@ -27,9 +27,10 @@ class BackupStore(Object, frozen=True):
 
 
 class BackupStores(Object, frozen=True):
-    """The swarm's stores, of which the first is the default, and the key that opens every backup."""
+    """The swarm's S3 stores for backups, and the recovery key that opens every backup."""
 
     recovery_key: str = ""
+    #: The first store is the default.
     stores: tuple[BackupStore, ...] = ()
 
     def __repr__(self) -> str:
@@ -37,41 +38,41 @@ class BackupStores(Object, frozen=True):
 
 
 class BackupStoreStatus(Object, frozen=True):
-    """A store as the leader sees it. Not stored.
-
-    ``saved_at`` is when this leader last saved the swarm there. ``is_current``: the store has the swarm as it is
-    now, and its images. ``warning`` is about a store that works.
-    """
+    """The state of an S3 store as the leader reports it to clients. Not stored."""
 
     name: str
     url: str = ""
     is_default: bool = False
+    #: When this leader last saved a backup of the swarm itself in the store.
     saved_at: datetime | None = None
+    #: Whether the store has the swarm as it is now, and the swarm's images.
     is_current: bool = False
     error: str = ""
+    #: What needs attention in a store that works.
     warning: str = ""
 
 
 class Repository(Object, frozen=True):
-    """The restic repository of one volume: in the S3 ``store`` of that name, or else on the disk of ``node_id``.
+    """Says where a restic repository with the backups of one volume is: in an S3 store, or on a node's disk."""
 
-    ``volume_id`` is the identity that the volume keeps when it moves.
-    """
-
+    #: The name of the S3 store; empty if the repository is on the disk of ``node_id``.
     store: str = ""
     node_id: str = ""
+    #: The volume's ``uid``, which it keeps when it moves to another node.
     volume_id: str = ""
-    #: Counts the volume's repositories in this store that were given up as damaged.
+    #: How many earlier repositories of the volume in this store were given up as damaged.
     generation: Annotated[int, Since(4)] = 0
 
     @property
     def directory(self) -> str:
-        """Its name in the store."""
+        """The name of the repository's directory in its store."""
         return f"{self.volume_id}.{self.generation}" if self.generation else self.volume_id
 
 
 class RepositoryAccess(enum.Enum):
-    """What may be done in a repository. Each includes those before it, and restic's locks."""
+    """What a node may do in a repository. Each level includes the levels before it, and every level may take and
+    release restic's locks.
+    """
 
     READ = "read"
     APPEND = "append"
@@ -79,7 +80,7 @@ class RepositoryAccess(enum.Enum):
 
 
 class RepositoryGrant(Object, frozen=True):
-    """Lets one node use one repository while an operation runs. Not stored.
+    """A signed permission for one node to use one repository while an operation runs. Not stored.
 
     Any manager can check ``signature``, so a grant outlasts a change of leader.
     """

@@ -1,4 +1,4 @@
-"""How every domain object is declared: a frozen struct whose JSON field names are Docker's."""
+"""The base of all domain objects: a frozen struct whose JSON field names are Docker's."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -14,7 +14,9 @@ _WORDS = {
 
 
 def docker_name(name: str) -> str:
-    """``node_id`` -> ``NodeID``: the field's name in Docker's JSON. A unit suffix (``_ns``) is not part of it."""
+    """Returns a field's name in Docker's JSON: ``NodeID`` for ``node_id``. The unit suffixes ``_ns`` and ``_s``
+    are dropped.
+    """
     parts = name.split("_")
     if len(parts) > 1 and parts[-1] in ("ns", "s"):
         parts = parts[:-1]
@@ -30,17 +32,21 @@ class Object(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name, omit
 
 
 class Since(msgspec.Struct, frozen=True):
-    """Marks a field that came with a ``format``: an object has at least this format unless the field has its
-    default value. If only some values of an older field are new, ``when`` tells which. Why: docs/design/raft.md,
-    "Managers of two releases"."""
+    """An annotation that says with which format a field was introduced.
+
+    An object needs at least this ``format`` unless the field has its default value. See docs/design/raft.md,
+    "Managers of two releases".
+    """
 
     format: int
+    #: For an older field of which only some values are new: returns whether a value is one of the new ones.
     when: Callable[[Any], bool] | None = None
 
 
 class Version(Object, frozen=True):
-    """The Raft index at which the object last changed; whoever changes the object must name the version it
-    read."""
+    """The version of a stored object: the Raft index at which the object last changed. An update must name the
+    version that it is based on.
+    """
 
     index: int = 0
 
@@ -49,5 +55,5 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def timestamp(epoch_s: float) -> datetime:
-    """Seconds since the epoch as the aware datetime that objects carry."""
+    """Converts seconds since the epoch to the UTC datetime that objects carry."""
     return datetime.fromtimestamp(epoch_s, UTC)

@@ -1,4 +1,6 @@
-"""What ``compose up`` has sent to the volume of a directory, and the orders with which nodes update it."""
+"""Baselines, which record the files that ``compose up`` has sent from a project's directory to a volume, and the
+orders with which nodes compare and update those files.
+"""
 
 from datetime import datetime
 from typing import Annotated
@@ -6,49 +8,60 @@ from typing import Annotated
 from pyswarm.common.types.base import EPOCH, Object, Since, Version
 from pyswarm.common.types.operation import StreamEnd
 
-#: The store takes no record above 1.5 MB.
+#: The largest baseline. The store takes no record above 1.5 MB.
 MAX_BASELINE_BYTES = 1_400_000
 
 
 class Baseline(Object, frozen=True):
-    """Its ``id`` is the volume's ``uid``, so it follows the volume to other nodes. It is no part of ``Volume``,
-    which is written often. Only clients read ``content``."""
+    """The stored record of the files that ``compose up`` has sent from a directory to its volume.
 
+    It is kept apart from ``Volume``, which is written often.
+    """
+
+    #: The volume's ``uid``, so that the baseline follows the volume to other nodes.
     id: str
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
+    #: Only clients decode it.
     content: Annotated[bytes, Since(4)] = b""
 
 
 class BaselineInfo(Object, frozen=True):
-    """A volume's baseline, with what a client has to know of the volume. Not stored."""
+    """The reply to a client that asks for a volume's baseline: the baseline, and facts about the volume. Not
+    stored.
+    """
 
     hostname: str = ""
-    #: 0 and empty if the volume has no baseline.
+    #: The baseline's version. It is 0, and ``content`` is empty, if the volume has no baseline.
     version: int = 0
     content: bytes = b""
+    #: The volume's ``Replication.epoch``.
     epoch: int = 0
     #: When the volume got to its node.
     created_at: datetime = EPOCH
     labels: dict[str, str] = {}
-    #: Whether it is still the copy that an archive or a backup has filled at that time.
+    #: Whether the volume was filled from an archive or a backup at ``created_at``, and has had no failover or
+    #: recovery since.
     is_original: bool = False
     #: The operation that is using the volume, if any.
     operation_id: str = ""
-    #: Whether its node or a manager runs a release that has no baselines.
+    #: Whether the volume's node or a manager runs a release that is too old for this baseline.
     is_outdated: bool = False
 
 
 class FilesQuery(Object, frozen=True):
-    """Has a node compare a volume with ``expected``, which ``common/volumes/file_digests.py`` has packed."""
+    """Asks a node to compare the files of a volume with expected digests."""
 
     volume: str = ""
+    #: An ``Expected`` of ``common/volumes/file_digests.py``, packed.
     expected: bytes = b""
 
 
 class EditOrder(Object, frozen=True):
-    """Has a node receive changed files on ``archive``, write them to the volume, or discard them."""
+    """The order for one step of sending edited files to a volume: the node receives the files on ``archive``,
+    writes them to the volume, or discards them.
+    """
 
     volume: str = ""
     archive: StreamEnd | None = None

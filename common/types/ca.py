@@ -6,47 +6,47 @@ from pyswarm.common.types.base import Object
 
 
 class ExternalCA(Object, frozen=True):
-    """A server that signs certificates of nodes for the managers, at ``url``.
-
-    ``ca_cert`` is the root certificate whose key it has; empty: the one that the swarm had when this was set.
-    """
+    """An external server that signs the certificates of nodes for the managers."""
 
     protocol: str = ""
     url: str = ""
     options: dict[str, str] = {}
+    #: The root certificate whose key the server has. Empty means the root that the swarm had when this was set.
     ca_cert: str = ""
 
 
 class CASettings(Object, frozen=True):
-    """What users set of the authority. The root is replaced when ``force_rotate`` changes."""
+    """The settings of the swarm's certificate authority that users can change."""
 
+    #: A counter. The root certificate is replaced whenever it changes.
     force_rotate: int = 0
     external_cas: tuple[ExternalCA, ...] = ()
 
 
 class RotationStage(StrEnum):
-    """How far the replacement of a root has come. Each begins when all nodes that are there did the one before."""
+    """A stage in the replacement of the root certificate. Each stage begins when all nodes that are up have
+    completed the stage before.
+    """
 
     #: Nodes trust both roots.
     TRUST = "trust"
-    #: They get certificates of the new one.
+    #: Nodes get certificates from the new root.
     RENEW = "renew"
-    #: They trust only the new one.
+    #: Nodes trust only the new root.
     RETIRE = "retire"
 
 
 class RootRotation(Object, frozen=True):
-    """The replacement of the root certificate, for as long as it goes on.
-
-    ``told`` are the managers that were told of the present stage. They follow one after the other, as their
-    processes restart; workers follow at once.
-    """
+    """The state of a replacement of the root certificate that is under way."""
 
     stage: RotationStage = RotationStage.TRUST
     old_cert: bytes = b""
     new_cert: bytes = b""
-    #: Empty if an external CA has it, and once it is the swarm's.
+    #: The key of the new root. Empty if an external CA has the key, and once it has become
+    #: ``Cluster.root_ca_key``.
     new_key: bytes = b""
+    #: The IDs of the managers that were told of the present stage. Managers follow one after the other, because
+    #: their processes restart. Workers follow at once.
     told: tuple[str, ...] = ()
 
     def __repr__(self) -> str:

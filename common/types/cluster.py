@@ -16,7 +16,8 @@ from pyswarm.common.types.user import Access
 from pyswarm.common.types.volume import RemovedStandby, RemovedVolume
 from pyswarm.common.values.plain_options import PLAIN_OPTIONS
 
-#: The default of the first release, which must never change.
+#: The permissions that the first release allowed by default. Its swarms stored no policy, so this must never
+#: change.
 _ALLOWED_AT_FIRST = (
     *("bind", "blkio", "cap-add", "cpu-shares", "cpuset", "memory-reservation", "network-bridge", "network-none"),
     "shm-size",
@@ -28,17 +29,19 @@ PERMISSIONS = tuple(sorted({*ALLOWED_AT_INIT, "device", *(o.permission for o in 
 
 
 class Policy(Object, frozen=True):
-    """What services may use of hosts. ``nodes`` limits a permission to nodes that match constraints.
+    """The swarm's policy for what services may use of their hosts, such as bind mounts and devices.
 
     The default is that of the first release, whose swarms stored no policy unless it was changed.
     """
 
+    #: The granted permissions, from ``PERMISSIONS``.
     allowed: tuple[str, ...] = _ALLOWED_AT_FIRST
+    #: For a permission that holds only on some nodes: the constraints that these nodes match.
     nodes: dict[str, tuple[str, ...]] = {}
 
 
 class ClusterExtras(Object, frozen=True):
-    """Settings that Docker's swarms do not have. In the API's JSON they are under ``Pyswarm``."""
+    """The swarm's settings that Docker Swarm does not have. In the API's JSON they are under ``Pyswarm``."""
 
     policy: Policy = Policy()
     https: Annotated[HttpsSettings, Since(3)] = HttpsSettings()
@@ -49,11 +52,11 @@ class ClusterExtras(Object, frozen=True):
 
 
 class RaftSettings(Object, frozen=True):
-    """Docker's settings for the managers' log, with its defaults.
+    """Docker's settings for the managers' Raft log, with Docker's defaults.
 
     A snapshot is taken every ``snapshot_interval`` entries, and ``log_entries_for_slow_followers`` entries before
-    it are kept. The others are only stored for clients: there is one snapshot, and Raft's times are not counted in
-    ticks.
+    it are kept. The other fields are only stored for clients: pyswarm keeps one snapshot, and does not count
+    Raft's times in ticks.
     """
 
     snapshot_interval: int = 10_000
@@ -64,7 +67,9 @@ class RaftSettings(Object, frozen=True):
 
 
 class ClusterSpec(Object, frozen=True):
-    """Settings that users can change. The defaults are Docker's, except for the heartbeat, which is 1 s."""
+    """The swarm's settings that users can change. The defaults are Docker's, except for the heartbeat, which is 1
+    s.
+    """
 
     name: str = "default"
     labels: dict[str, str] = {}
@@ -83,7 +88,7 @@ class ClusterSpec(Object, frozen=True):
 
 
 class JoinTokens(Object, frozen=True):
-    """The secrets with which a node may join."""
+    """The secret tokens with which a host joins the swarm as a worker or as a manager."""
 
     worker: str = ""
     manager: str = ""
@@ -93,7 +98,10 @@ class JoinTokens(Object, frozen=True):
 
 
 class Cluster(Object, frozen=True):
-    """The only cluster object. Its key material is kept out of ``repr``, so that it cannot get into a log."""
+    """The stored record of the swarm as a whole, with its settings, keys and users. There is exactly one.
+
+    Its key material is kept out of ``repr``, so that it cannot get into a log.
+    """
 
     id: str
     version: Version = Version()
@@ -103,12 +111,16 @@ class Cluster(Object, frozen=True):
     join_tokens: JoinTokens = JoinTokens()
     root_ca_cert: bytes = b""
     root_ca_key: bytes = b""
+    #: The ranges from which networks get their subnets.
     default_addr_pool: tuple[str, ...] = ("10.0.0.0/8",)
+    #: The prefix length of those subnets.
     subnet_size: int = 24
+    #: The UDP port of VXLAN.
     data_path_port: int = 4789
-    #: When each removed node was removed; its certificate is refused from then on.
+    #: When each removed node was removed, by its ID. The node's certificate is refused from then on.
     removed_nodes: dict[str, datetime] = {}
-    #: The longest lifetime that certificates had under earlier settings.
+    #: The longest lifetime that certificates had under earlier settings. It decides how long a removed node must
+    #: be remembered.
     longest_cert_expiry_ns: int = ClusterSpec().node_cert_expiry_ns
     #: The etcd members that the managers run, as ``overlay.etcd`` encodes them; empty before the first.
     etcd_plan: bytes = b""
@@ -116,15 +128,16 @@ class Cluster(Object, frozen=True):
     etcd_endpoints: tuple[str, ...] = ()
     #: Who may use the API over TCP.
     access: Annotated[Access, Since(2)] = Access()
-    #: Opens the managers' disks; empty unless they are locked.
+    #: The key that opens the managers' disks; empty unless autolock is on.
     unlock_key: Annotated[bytes, Since(2)] = b""
-    #: Set once no manager is of the first release any more, which cannot read encrypted disks. From then on, a
-    #: manager that is away need not say what it reads.
+    #: Whether managers encrypt their disks. It is set once no manager runs the first release, which cannot read
+    #: encrypted disks. From then on, a manager that is away need not say which format it reads.
     encrypts_disks: Annotated[bool, Since(2)] = False
+    #: None unless the root certificate is being replaced.
     root_rotation: Annotated[RootRotation | None, Since(2)] = None
-    #: The swarm's first root, and for each that was replaced a certificate of its successor that the old root's
-    #: key signed. A node that was away finds the present root by them. Empty while the first root is the present
-    #: one.
+    #: The chain from the swarm's first root to its present root: the first root, and then for each replacement a
+    #: certificate of the new root that the old root's key has signed. A node that was away verifies the present
+    #: root with this chain. Empty if the root was never replaced.
     successors: Annotated[tuple[bytes, ...], Since(2)] = ()
     #: The registries that the swarm is logged in to, by name.
     registries: Annotated[tuple[RegistryLogin, ...], Since(2)] = ()
@@ -139,13 +152,16 @@ class Cluster(Object, frozen=True):
     ] = 0
     #: The S3 stores of backups, and the recovery key.
     backup_stores: Annotated[BackupStores, Since(3)] = BackupStores()
-    #: Empty until a domain needs them.
+    #: The keys with which the managers get certificates for domains; empty until a domain needs them.
     https_keys: Annotated[HttpsKeys, Since(3)] = HttpsKeys()
+    #: What the swarm remembers of removed volumes, for later volumes of the same names.
     removed_volumes: Annotated[tuple[RemovedVolume, ...], Since(4)] = ()
+    #: The synchronous copies of removed volumes that nodes have yet to delete.
     removed_standbys: Annotated[tuple[RemovedStandby, ...], Since(4)] = ()
     #: When the swarm was last restored from a backup. Older records may be behind what the nodes have.
     restored_at: Annotated[datetime | None, Since(4)] = None
     notifications: Annotated[Notifications, Since(5)] = Notifications()
+    #: The protected paths of domains that have lost their service, and answer 403.
     closed_paths: Annotated[tuple[ClosedPath, ...], Since(5)] = ()
 
     def __repr__(self) -> str:

@@ -20,7 +20,7 @@ class FileTarget(Object, frozen=True):
 
 
 class SecretReference(Object, frozen=True):
-    """A secret that tasks get as a file."""
+    """A service's reference to a secret that its tasks get as a file."""
 
     file: FileTarget = FileTarget()
     secret_id: str = ""
@@ -28,7 +28,7 @@ class SecretReference(Object, frozen=True):
 
 
 class ConfigReference(Object, frozen=True):
-    """A config that tasks get as a file."""
+    """A service's reference to a config that its tasks get as a file."""
 
     file: FileTarget = FileTarget()
     config_id: str = ""
@@ -36,14 +36,14 @@ class ConfigReference(Object, frozen=True):
 
 
 class Driver(Object, frozen=True):
-    """A log or volume driver and its options."""
+    """The name and the options of a driver, such as a log driver or a volume driver."""
 
     name: str = ""
     options: dict[str, str] = {}
 
 
 class BindOptions(Object, frozen=True):
-    """How a folder of the host is mounted."""
+    """The options of a bind mount, which shows a path of the host in the container."""
 
     propagation: str = ""
     non_recursive: bool = False
@@ -53,7 +53,7 @@ class BindOptions(Object, frozen=True):
 
 
 class VolumeOptions(Object, frozen=True):
-    """How a volume is created and mounted."""
+    """The options with which a mount creates and mounts a volume."""
 
     no_copy: bool = False
     labels: dict[str, str] = {}
@@ -62,15 +62,17 @@ class VolumeOptions(Object, frozen=True):
 
 
 class TmpfsOptions(Object, frozen=True):
-    """A file system in memory. ``mode`` has Unix permission bits; 0 is the engine's default."""
+    """The options of a tmpfs mount, which is a file system in memory."""
 
     size_bytes: int = 0
+    #: Unix permission bits; 0 is the engine's default.
     mode: int = 0
+    #: Further mount options, each a name or a name with its value.
     options: tuple[tuple[str, ...], ...] = ()
 
 
 class Mount(Object, frozen=True):
-    """Something mounted into the container. ``type``: ``bind``, ``volume`` or ``tmpfs``."""
+    """One mount of a container. ``type`` is ``bind``, ``volume`` or ``tmpfs``."""
 
     type: str = ""
     source: str = ""
@@ -102,7 +104,7 @@ class DNSConfig(Object, frozen=True):
 
 
 class Ulimit(Object, frozen=True):
-    """A limit of the kernel for each process; -1 means unlimited."""
+    """A resource limit of the kernel for each process of a container; -1 means unlimited."""
 
     name: str = ""
     soft: int = 0
@@ -110,14 +112,16 @@ class Ulimit(Object, frozen=True):
 
 
 class Seccomp(Object, frozen=True):
-    """Which system calls are allowed. ``mode``: ``default``, ``unconfined`` or ``custom``."""
+    """A container's seccomp setting, which says what system calls it may make. ``mode`` is ``default``,
+    ``unconfined``, or ``custom`` with a ``profile``.
+    """
 
     mode: str = ""
     profile: bytes = b""
 
 
 class AppArmor(Object, frozen=True):
-    """``mode``: ``default`` or ``disabled``."""
+    """A container's AppArmor setting. ``mode`` is ``default`` or ``disabled``."""
 
     mode: str = ""
 
@@ -133,7 +137,7 @@ class SELinuxContext(Object, frozen=True):
 
 
 class Privileges(Object, frozen=True):
-    """The parts of a container's confinement that Docker's API has."""
+    """A container's security options, as far as Docker's API for services has them."""
 
     no_new_privileges: bool = False
     seccomp: Seccomp | None = None
@@ -183,7 +187,7 @@ class DeviceMapping(Object, frozen=True):
 
 
 class DeviceRate(Object, frozen=True):
-    """A limit for one block device: bytes or operations per second."""
+    """An I/O limit for one block device, in bytes or in operations per second."""
 
     path: str = ""
     rate: int = 0
@@ -197,10 +201,10 @@ class Bandwidth(Object, frozen=True):
 
 
 class HostOptions(Object, frozen=True):
-    """Options that Docker's services do not have: access to the host and finer limits, as far as the policy
-    allows.
+    """The options of a task that Docker's services do not have, such as access to the host and finer limits.
 
-    In the API's JSON they are under ``Pyswarm`` in the task template; 0 and empty mean the engine's defaults.
+    The swarm's policy decides which of them a service may use. In the API's JSON they are under ``Pyswarm`` in the
+    task template. 0 and empty values mean the engine's defaults.
     """
 
     devices: tuple[DeviceMapping, ...] = ()
@@ -224,8 +228,9 @@ class HostOptions(Object, frozen=True):
     disk_limit_bytes: Annotated[int, Since(3)] = 0
     #: The paths in the container at which secrets are unpacked: ``common/docker/secret_archives.py``.
     secret_archives: Annotated[tuple[str, ...], Since(3)] = ()
-    #: The container starts once a client has attached to it, so that no output is lost. Its input ends with that
-    #: client's.
+    #: Whether the container starts only once a client has attached to it, so that no output is lost. The
+    #: container's input ends when that client's input does.
     await_attach: Annotated[bool, Since(3)] = False
-    #: Makes the service a sidecar: each task runs in the network namespace of this service's task in its slot.
+    #: The name of another service, which makes this service its sidecar: each task runs in the network namespace
+    #: of the other service's task in the same slot.
     network_service: Annotated[str, Since(4)] = ""

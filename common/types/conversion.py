@@ -1,4 +1,4 @@
-"""Giving a plain volume a size."""
+"""The conversion of a plain volume into a volume with a size, which has its own file system."""
 
 from msgspec import field
 
@@ -6,12 +6,14 @@ from pyswarm.common.types.base import Object
 from pyswarm.common.types.operation import Operation
 from pyswarm.common.types.volume import VolumeSettings
 
-#: The kind of the operation.
+#: The ``OperationSpec.kind`` of a conversion.
 CONVERSION = "conversion"
 
 
 class ConversionData(Object, frozen=True):
-    """What the operation stores: the volume, and the settings that it has at the end."""
+    """What the operation that gives a plain volume a size stores: the volume, and the settings that it has at the
+    end.
+    """
 
     node_id: str = ""
     name: str = ""
@@ -19,7 +21,7 @@ class ConversionData(Object, frozen=True):
 
 
 class VolumeConversion(Object, frozen=True):
-    """The order for the volume's node."""
+    """The order for a node to convert one of its plain volumes into a volume with this size and file system."""
 
     name: str = ""
     size_bytes: int = 0
@@ -27,6 +29,8 @@ class VolumeConversion(Object, frozen=True):
 
 
 class VolumeUpdated(Object, frozen=True):
-    """The result of an update. With an ``operation``, the settings take effect when that has completed."""
+    """The reply to an update of a volume's settings. If it has an ``operation``, the settings take effect when
+    that operation has completed.
+    """
 
     operation: Operation | None = field(default=None, name="Conversion")

@@ -1,4 +1,6 @@
-"""The history of a Compose project's deployments, and the lock that keeps two of them apart."""
+"""The history of a Compose project's deployments, the plan for a rollback, and the lock that keeps two deployments
+from running at once.
+"""
 
 import enum
 from datetime import datetime
@@ -16,56 +18,65 @@ LOCK_TIMEOUT_S = 15.0
 class DeploymentState(enum.Enum):
     """How far a deployment has got."""
 
-    #: Its client is changing the project, or was interrupted. It has no specs.
+    #: The client is changing the project, or was interrupted. The deployment has no specs yet.
     APPLYING = "applying"
-    #: An error has left it half done.
+    #: An error has left the deployment half done.
     INCOMPLETE = "incomplete"
+    #: All changes are made, and the services have not come up yet.
     STARTING = "starting"
     HEALTHY = "healthy"
     FAILED = "failed"
 
 
 class DeploymentSpec(Object, frozen=True):
-    """The project ``name`` as a deployment has left it. Services refer to networks, secrets and configs by name,
-    as these may be removed and created again."""
+    """The state in which a deployment has left the project ``name``: its services, networks, secrets and configs.
+
+    Services refer to networks, secrets and configs by name instead of by ID, because these may be removed and
+    created again.
+    """
 
     name: str = ""
     services: tuple[ServiceSpec, ...] = ()
     #: The names of the services that were stopped.
     stopped: tuple[str, ...] = ()
     networks: tuple[NetworkSpec, ...] = ()
-    #: The ids of its ``DeploymentFile`` objects.
+    #: The IDs of the ``DeploymentFile`` objects that have its secrets and configs.
     files: tuple[str, ...] = ()
 
 
 class DeploymentNote(Object, frozen=True):
-    """What the client says of a deployment."""
+    """The client's description of a deployment, which the project's history shows."""
 
     #: The machine on which the command ran.
     client: str = ""
+    #: The Git commit of the project's directory, if any.
     commit: str = ""
+    #: What the deployment has changed, in lines for people.
     changes: tuple[str, ...] = ()
-    #: The effects that only a restore of the data undoes.
+    #: The effects that only a restore of the data undoes, in lines for people.
     data_changes: tuple[str, ...] = ()
     #: The services whose data has gone to a service of another name.
     renamed: tuple[str, ...] = ()
-    #: The number of the deployment to which it returns, and whether the data does too.
+    #: For a rollback: the number of the deployment to which it returns. Otherwise 0.
     rollback_to: int = 0
+    #: Whether the rollback restores the data too.
     with_data: bool = False
 
 
 class Deployment(Object, frozen=True):
-    """One ``compose up`` or ``compose rollback`` that has changed a project."""
+    """The stored record of one ``compose up`` or ``compose rollback`` that has changed a project."""
 
     id: str
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
+    #: The number by which users name the deployment in its project's history.
     number: Annotated[int, Since(5)] = 0
     spec: DeploymentSpec = DeploymentSpec()
     state: DeploymentState = DeploymentState.APPLYING
     user: str = ""
-    #: That of the lock under which it was made, until its client has seen the services come up.
+    #: The token of the ``ProjectLock`` under which the deployment was made. It is kept until the client has seen
+    #: the services come up.
     token: str = ""
     note: DeploymentNote = DeploymentNote()
     #: The ids of the backups that were started when the next deployment began. Some may have failed.
@@ -86,19 +97,20 @@ class DeploymentFile(Object, frozen=True):
 
     @property
     def content(self) -> SecretSpec | ConfigSpec:
-        """The one of the two that is set."""
+        """The spec of the copied secret or config, whichever is set."""
         return self.secret or self.config or ConfigSpec()
 
 
 class ProjectLock(Object, frozen=True):
-    """Who is changing the project ``id``."""
+    """The lock that a client holds while it changes a Compose project. ``id`` is the project's name."""
 
     id: str
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
+    #: Identifies the client that holds the lock.
     token: Annotated[str, Since(5)] = ""
-    #: For those who wait, such as ``'compose up' of ann on laptop``.
+    #: Describes the holder to clients that wait, such as ``'compose up' of ann on laptop``.
     holder: str = ""
     expires_at: datetime = EPOCH
 
@@ -109,60 +121,75 @@ class DeploymentInfo(Object, frozen=True):
     number: int = 0
     created_at: datetime = EPOCH
     user: str = ""
-    #: A ``DeploymentState``, ``interrupted``, or ``replaced`` if the next one began while it was starting.
+    #: The value of a ``DeploymentState``; or ``interrupted`` if its client has lost the lock before the end; or
+    #: ``replaced`` if the next deployment began while this one was starting.
     state: str = ""
     note: DeploymentNote = DeploymentNote()
+    #: Whether ``compose rollback`` without a number returns to this deployment.
     is_rollback_target: bool = False
-    #: Empty unless all exist or are being stored; and the time of the newest.
+    #: The IDs of the deployment's backups; empty unless all of them exist or are being stored.
     backups: tuple[str, ...] = ()
+    #: The time of the newest of those backups.
     backed_up_at: datetime | None = None
+    #: The names of the deployment's built images that are gone.
     missing_images: tuple[str, ...] = ()
 
 
 class FileStep(Object, frozen=True):
-    """A secret or config that gets the content of the ``DeploymentFile`` with ``copy_id``."""
+    """A step of a rollback in which a secret or config gets back its earlier content."""
 
+    #: ``secret`` or ``config``.
     kind: str = ""
     name: str = ""
+    #: Whether the secret or config no longer exists, and has to be created.
     is_new: bool = False
+    #: The ID of the ``DeploymentFile`` that has the content.
     copy_id: str = ""
 
 
 class ServiceStep(Object, frozen=True):
-    """A service that a rollback creates or updates. The specs have the form of ``DeploymentSpec``, and ``reasons``
-    are those that they do not show."""
+    """A step of a rollback that creates or updates one service. The specs refer to other objects by name, as in
+    ``DeploymentSpec``.
+    """
 
     wanted: ServiceSpec = ServiceSpec()
+    #: None if the service does not exist.
     present: ServiceSpec | None = None
+    #: The reasons for the update that a comparison of the two specs does not show.
     reasons: tuple[str, ...] = ()
 
     @property
     def is_created(self) -> bool:
-        """Whether it does not exist, or has to be removed first because its mode differs."""
+        """Whether the step creates the service: it does not exist, or has to be removed first because its mode
+        differs.
+        """
         return self.present is None or self.present.mode.kind != self.wanted.mode.kind
 
     @property
     def has_other_image(self) -> bool:
-        """Whether the service has another image now, or another build of it."""
+        """Whether the wanted image, or its build, differs from the one that the service has now."""
         old, new = self.present or ServiceSpec(), self.wanted
         return (old.image, old.pyswarm.image_key) != (new.image, new.pyswarm.image_key)
 
 
 class RollbackPlan(Object, frozen=True):
-    """The return to the deployment ``number``. Not stored."""
+    """The steps by which a project returns to its deployment ``number``. Not stored."""
 
     number: int = 0
     commit: str = ""
     backups: tuple[str, ...] = ()
-    #: If an earlier attempt has restored those already, the time in the names of the data that it has replaced.
+    #: If an earlier attempt has restored ``backups`` already: the time in the names under which that attempt has
+    #: kept the replaced data.
     replaced: str = ""
     networks: tuple[NetworkSpec, ...] = ()
     files: tuple[FileStep, ...] = ()
     services: tuple[ServiceStep, ...] = ()
-    #: The services that were added since: those whose ports, domains or volumes others need, and the rest.
+    #: The services that were added since, and are removed first because others need their ports, domains or
+    #: volumes.
     removed_first: tuple[str, ...] = ()
+    #: The other services that were added since.
     removed_last: tuple[str, ...] = ()
     #: The services that are to run afterwards.
     running: tuple[str, ...] = ()
-    #: What is not undone.
+    #: What the rollback does not undo, in lines for people.
     notes: tuple[str, ...] = ()

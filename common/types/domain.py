@@ -6,7 +6,7 @@ from pyswarm.common.types.base import Object, Since
 
 
 class Domain(Object, frozen=True, order=True):
-    """A name, and the path below it that a service answers for, as ``common.domains.labels`` normalizes them.
+    """A domain name with an optional path, for which a service answers. ``common.domains.labels`` normalizes both.
 
     ``name`` is ASCII in lower case, without a trailing dot, and may begin with ``*.``. ``path`` is empty for the
     whole name; otherwise it begins with a slash and does not end with one.
@@ -31,32 +31,36 @@ class ClosedPath(Object, frozen=True):
 class DomainOptions(Object, frozen=True):
     """How the proxy treats the requests for a service's domains."""
 
-    #: Those of its domains that only redirect to the first one's name. They have no path.
+    #: The service's domain names that only redirect to the name of its first domain. They have no path.
     redirects: tuple[str, ...] = ()
     #: The id of the secret with the users who may log in; empty if everybody is served.
     auth: str = ""
     #: The networks, in CIDR notation, of the clients that are served; empty means all.
     allow: tuple[str, ...] = ()
+    #: Whether a cookie keeps each client on one task.
     sticky: bool = False
     #: How long a task may be silent; 0 means the proxy's default.
     timeout_s: int = 0
 
     @property
     def is_protected(self) -> bool:
-        """Whether some clients are refused."""
+        """Whether the domains need a login, or admit only clients from some networks."""
         return bool(self.auth or self.allow)
 
 
 class DomainTarget(Object, frozen=True):
-    """How the proxy reaches a task. Each task keeps its own, as an update may change it with the image."""
+    """The ports and the protocol with which the proxy reaches a task. Each task keeps its own, because an update
+    may change them together with the image.
+    """
 
     #: The port for each domain that names one, by ``NAME[/PATH]``.
     ports: dict[str, int] = {}
+    #: Whether the task speaks HTTP/2 without TLS, as gRPC servers do.
     is_h2c: bool = False
 
 
 class HttpsSettings(Object, frozen=True):
-    """Where certificates come from, and how the proxy treats requests."""
+    """The swarm's settings for HTTPS: where certificates come from, and how the proxy treats requests."""
 
     #: The contact of the ACME account. Setting it is the user's consent to the CA's terms.
     acme_email: str = ""

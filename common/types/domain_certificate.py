@@ -8,13 +8,15 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class HttpsKeys(Object, frozen=True):
-    """The swarm's own CA for domains, and its ACME account, in PEM. The CA is not that of the nodes, so that
-    trusting it in a browser says nothing about nodes. The keys never leave the managers."""
+    """The keys of the swarm's own CA for domains and of its ACME account, in PEM. They never leave the managers.
+
+    This CA is not the CA of the nodes, so trusting it in a browser says nothing about nodes.
+    """
 
     ca_cert: bytes = b""
     ca_key: bytes = b""
     acme_account_key: bytes = b""
-    #: Of the account's public key: all that a proxy needs to answer HTTP-01 challenges.
+    #: The thumbprint of the account's public key, which is all that a proxy needs to answer HTTP-01 challenges.
     acme_thumbprint: str = ""
 
     def __repr__(self) -> str:
@@ -30,9 +32,10 @@ class CertifiedKey(Object, frozen=True):
     issuer: str = ""
     not_before: datetime = EPOCH
     not_after: datetime = EPOCH
-    #: The ACME directory that it came from; empty for the swarm's CA and for a user's own.
+    #: The ACME directory that the certificate came from; empty for the swarm's CA and for a user's own
+    #: certificate.
     directory: str = ""
-    #: The id of the version of the secret that a user's own came from.
+    #: For a user's own certificate: the ID of the version of the secret that it came from.
     secret_id: str = ""
 
     def __repr__(self) -> str:
@@ -40,13 +43,16 @@ class CertifiedKey(Object, frozen=True):
 
 
 class AcmeOrder(Object, frozen=True):
-    """An order that is under way. It is stored before the CA sees ``key``, so that any leader can complete it."""
+    """An order for a certificate that is under way at an ACME CA. It is stored before the CA sees ``key``, so that
+    any leader can complete it.
+    """
 
     directory: str = ""
     url: str = ""
     key: bytes = b""
     created_at: datetime = EPOCH
-    #: The answer to its DNS-01 challenge, which the name's zone has for as long as the order is stored.
+    #: The answer to the order's DNS-01 challenge. The name's zone has this TXT record for as long as the order is
+    #: stored.
     txt_value: Annotated[str, Since(5)] = ""
 
     def __repr__(self) -> str:
@@ -54,8 +60,9 @@ class AcmeOrder(Object, frozen=True):
 
 
 class AcmeStep(enum.Enum):
-    """The steps of an order. In ``PROXY`` the leader tries the challenge itself, before it asks the CA."""
+    """A step in getting a certificate from an ACME CA."""
 
+    #: The leader tries the challenge itself, before it asks the CA.
     PROXY = "proxy"
     DIRECTORY = "directory"
     ACCOUNT = "account"
@@ -79,44 +86,48 @@ class AcmeFailure(Object, frozen=True):
     retry_at: datetime = EPOCH
     #: The end of the CA's ``Retry-After``, which holds even if a user asks for a renewal.
     blocked_until: datetime = EPOCH
-    #: How many attempts in a row have failed, and how many of them the CA refused.
+    #: How many attempts in a row have failed.
     attempts: int = 0
+    #: How many of those attempts the CA has refused.
     refusals: int = 0
     #: A digest of the ACME settings of the attempt. With other settings the failure is forgotten.
     settings_digest: str = ""
 
 
 class SecretError(Object, frozen=True):
-    """Why a version of a secret cannot serve as a name's certificate."""
+    """Why a version of a secret cannot be used as the user's own certificate for a domain name."""
 
     secret_id: str = ""
     message: str = ""
 
 
 class DomainCertificate(Object, frozen=True):
-    """What the swarm has for one domain name. Its id is the name."""
+    """The stored certificates of one domain name, and the state of their renewal. ``id`` is the name."""
 
     id: str
     version: Version = Version()
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     name: Annotated[str, Since(3)] = ""
-    #: False once no service has the name. What came from a CA is kept, in case the name comes back.
+    #: False once no service has the name. A certificate from a CA is kept, in case the name comes back.
     is_used: bool = True
-    #: From an ACME CA, or from the swarm's CA.
+    #: The certificate from an ACME CA, or from the swarm's own CA.
     issued: CertifiedKey | None = None
     renew_at: datetime = EPOCH
     #: When to ask the CA whether it suggests another ``renew_at`` (RFC 9773).
     renewal_info_at: datetime = EPOCH
-    #: A user has asked for a new one from the ACME CA.
+    #: Whether a user has asked for a new certificate from the ACME CA.
     is_renewal_requested: bool = False
     order: AcmeOrder | None = None
     failure: AcmeFailure | None = None
-    #: The user's own certificate: the last usable version of the secret that the name's services name.
+    #: The user's own certificate: the last usable version of the secret to which the domain's services refer.
     own: CertifiedKey | None = None
+    #: Why a version of that secret cannot be used.
     own_error: SecretError | None = None
 
     @property
     def served(self) -> CertifiedKey | None:
-        """What the proxies show to clients."""
+        """The certificate that the proxies show to clients: the user's own, or else the issued one. None if there
+        is neither, or no service has the name.
+        """
         return (self.own or self.issued) if self.is_used else None

@@ -7,7 +7,7 @@ from pyswarm.common.types.base import Object
 
 
 class DomainState(StrEnum):
-    """What clients of a domain experience, from the best to the worst."""
+    """The state of a domain as its clients experience it, from the best to the worst."""
 
     READY = "ready"
     #: Requests are served, but something needs attention.
@@ -32,32 +32,38 @@ class IssuerKind(StrEnum):
 
 
 class DomainProblem(Object, frozen=True):
-    """Why a domain is in ``state``. ``detail`` has the words of the CA or of a host, ``hint`` says what helps, and
-    ``due`` is the time of the next attempt."""
+    """One reason why a domain is in ``state``."""
 
     state: DomainState
     text: str
+    #: The words of the CA or of a host.
     detail: str = ""
+    #: What the user can do.
     hint: str = ""
+    #: When the next attempt is made.
     due: datetime | None = None
 
 
 class DomainStatus(Object, frozen=True):
-    """One domain of a service. ``issuer``, ``issuer_name`` and ``not_after`` describe the certificate that the
-    proxies serve. ``ports`` are those of the healthy tasks. ``problems`` has the worst first. ``redirect``
-    is the name to which clients are sent instead. A closed path has no ``service_id``, and the name of the service
-    that had it."""
+    """The state of one domain of a service, with its certificate and its problems.
+
+    ``issuer``, ``issuer_name`` and ``not_after`` describe the certificate that the proxies serve.
+    """
 
     name: str
     path: str
+    #: Empty for a closed path, whose ``service_name`` is that of the service that had the path.
     service_id: str
     service_name: str
+    #: The ports on which the healthy tasks get the requests.
     ports: tuple[int, ...]
     issuer: IssuerKind
     issuer_name: str
     not_after: datetime | None
     state: DomainState
+    #: The worst problem comes first.
     problems: tuple[DomainProblem, ...]
+    #: The name to which clients are sent instead, if the domain is a redirect.
     redirect: str = ""
 
 

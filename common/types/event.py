@@ -4,14 +4,15 @@ from pyswarm.common.types.base import Object
 
 
 class ClusterEvent(Object, frozen=True):
-    """``type`` is the kind of object, such as service or task; ``action`` is create, update or remove.
+    """An event that tells clients of a change of one of the cluster's objects."""
 
-    ``attributes`` are shown to clients; ``labels`` are the object's own, by which clients can filter.
-    """
-
+    #: The kind of object, such as ``service`` or ``task``.
     type: str
+    #: ``create``, ``update`` or ``remove``.
     action: str
     id: str
     time_ns: int
+    #: The details that clients are shown.
     attributes: dict[str, str] = {}
+    #: The object's own labels, by which clients can filter.
     labels: dict[str, str] = {}

@@ -4,14 +4,16 @@ from pyswarm.common.types.base import Object
 
 
 class ExecSignal(Object, frozen=True):
-    """Sends a signal, by its number, to a process that the engine knows by ``exec_id``."""
+    """A request to send a signal, by its number, to the process of an exec that the engine knows by
+    ``exec_id``.
+    """
 
     exec_id: str = ""
     signal: int = 0
 
 
 class ContainerSignal(Object, frozen=True):
-    """Sends a signal, by its number, to a container's main process."""
+    """A request to send a signal, by its number, to a container's main process."""
 
     container: str = ""
     signal: int = 0

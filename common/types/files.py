@@ -8,14 +8,15 @@ from pyswarm.common.types.container import Driver
 
 
 class SecretSpec(Object, frozen=True):
-    """What the user stored. The content is kept out of ``repr``, so that it cannot get into a log or an error.
-
-    ``templating`` names the language of templates in the content, which are filled in for each task.
+    """A secret as the user gave it. The content is kept out of ``repr``, so that it cannot get into a log or an
+    error.
     """
 
     name: str = ""
     labels: dict[str, str] = {}
     data: bytes = b""
+    #: Names the language of the templates in the content, which are filled in for each task; None without
+    #: templates.
     templating: Annotated[Driver | None, Since(2)] = None
 
     def __repr__(self) -> str:
@@ -23,7 +24,7 @@ class SecretSpec(Object, frozen=True):
 
 
 class LeftBy(Object, frozen=True):
-    """A service that went back from a version of a secret or config to an earlier one, and why."""
+    """Records that a service went back from a version of a secret or config to an earlier version, and why."""
 
     service: str = ""
     why: str = ""
@@ -40,18 +41,20 @@ class Secret(Object, frozen=True):
     created_at: datetime = EPOCH
     updated_at: datetime = EPOCH
     spec: SecretSpec = SecretSpec()
-    #: Which version of the content this is; 0 if the first one is not kept any more.
+    #: The number of this version of the content; 0 if this is the secret itself, and its first version is no
+    #: longer kept.
     number: Annotated[int, Since(2)] = 1
     #: The stack whose deployment brought this version. Its client updates the stack's services next.
     deployed_with: Annotated[str, Since(2)] = ""
-    #: The services that went back from this version. They do not follow to it again by themselves.
+    #: The services that went back from this version. They are not updated to it again automatically.
     left: Annotated[tuple[LeftBy, ...], Since(2)] = ()
-    #: Stands for the older version that a stack last deployed, once that is removed. It stays on the managers.
+    #: The digest of the older version that a stack last deployed, once that version is removed. It never leaves
+    #: the managers.
     deployed_digest: Annotated[bytes, Since(3)] = b""
 
 
 class ConfigSpec(Object, frozen=True):
-    """What the user stored. The content is not secret, but large, and therefore not in ``repr`` either."""
+    """A config as the user gave it. The content is kept out of ``repr``, because it may be large."""
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -63,7 +66,7 @@ class ConfigSpec(Object, frozen=True):
 
 
 class Config(Object, frozen=True):
-    """A config as stored. Its last fields are those of a secret."""
+    """A config as stored. The fields from ``number`` on mean the same as in ``Secret``."""
 
     id: str
     version: Version = Version()
@@ -77,12 +80,13 @@ class Config(Object, frozen=True):
 
 
 class FileVersion(Object, frozen=True):
-    """One version of a secret or config, for clients. ``services`` and ``left`` have names: of the services that
-    have it, and of those that went back from it."""
+    """One version of a secret or config, as clients see it."""
 
     number: int = 1
     created_at: datetime = EPOCH
+    #: The names of the services that use this version.
     services: tuple[str, ...] = ()
+    #: The services that went back from this version, by name.
     left: tuple[LeftBy, ...] = ()
 
 

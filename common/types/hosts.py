@@ -10,7 +10,7 @@ NO_ANSWER = "does not answer"
 
 
 class PathState(enum.Enum):
-    """What a host has at a path. ``DATA`` is anything but an empty directory."""
+    """What a host has at a path: nothing, an empty directory, or anything else (``DATA``)."""
 
     MISSING = "missing"
     EMPTY = "empty"
@@ -18,76 +18,86 @@ class PathState(enum.Enum):
 
 
 class PathInfo(Object, frozen=True):
-    """What a node reports about a path."""
+    """What a node reports to the leader about one path of its host."""
 
     state: PathState = PathState.MISSING
     is_file: bool = False
-    #: That of the file system which has the path, or would get it.
+    #: The mount point of the file system that has the path, or would get it.
     mount_point: str = ""
-    #: The source of that file system, if it is one of the network.
+    #: The source of that file system, if it is a network file system.
     share: str = ""
-    #: Why it cannot be kept like a volume, as a phrase that follows "it".
+    #: Why the swarm cannot keep the path like a volume, as a phrase that follows "it"; empty if it can.
     left_out: str = ""
-    #: Why no recovery or move may write there, even if it is missing or empty.
+    #: Why no recovery or move may write to the path, even if the path is missing or empty.
     refusal: str = ""
     free_bytes: int = 0
-    #: The directories above it whose backups lack its files, as a symbolic link leads out of them.
+    #: The directories above the path whose backups lack its files, because a symbolic link leads out of them.
     outside_of: tuple[str, ...] = ()
-    #: Where its symbolic links lead; the path itself if it has none. Nodes of release 0.5 leave it empty.
+    #: Where the path's symbolic links lead; the path itself if it has none. Nodes of release 0.5 leave it empty.
     real_path: str = ""
-    #: The ``refusal`` for somebody who accepts those links.
+    #: Takes the place of ``refusal`` if those links are accepted.
     real_path_refusal: str = ""
 
 
 class PathDetails(Object, frozen=True):
-    """What a client learns about a path of one node. The first three are from its ``PathInfo``."""
+    """What a client learns about one path of one node. The first three fields are copied from the node's
+    ``PathInfo``.
+    """
 
     left_out: str = ""
     share: str = ""
     outside_of: tuple[str, ...] = ()
-    #: The recorded path that is this one or contains it, and the services that keep data there.
+    #: The recorded path that is this path or contains it; empty if there is none.
     record: str = ""
+    #: The services that keep data in that recorded path.
     services: tuple[str, ...] = ()
-    #: The data there is from before a move or a failover.
+    #: Whether the data at the path is from before a move or a failover.
     is_outdated: bool = False
 
 
 class PathsRecord(Object, frozen=True):
-    """Has the managers record the paths of services on a node. The values are those of ``PATHS_LABEL``."""
+    """A client's request that the managers record the paths in which services keep data on a node."""
 
     node_id: str = ""
+    #: For each service, the value of its ``PATHS_LABEL``.
     services: dict[str, str] = {}
-    #: The node has the user's own copies, which take the place of the services' records on other nodes.
+    #: Whether the node has the user's own copies of the paths, which replace the services' records on other nodes.
     adopts: bool = False
 
 
 class HostsQuery(Object, frozen=True):
-    """Asks which nodes fit each of the ``placements``, and what they have at these absolute ``paths``.
-    Each of the ``groups`` has the specs of services that need one node."""
+    """A client's question about all nodes: which ``placements`` each node fits, what it has at ``paths``, and for
+    which ``groups`` it has room.
+    """
 
     placements: tuple[Placement, ...] = ()
+    #: Absolute paths of the hosts.
     paths: tuple[str, ...] = ()
+    #: Each group has the specs of services that must run on one node.
     groups: tuple[tuple[ServiceSpec, ...], ...] = ()
 
 
 class HostAnswer(Object, frozen=True):
-    """A node's part of the answer. ``fits``, ``paths`` and ``has_room`` are in the order of the query."""
+    """The answer to a ``HostsQuery`` for one node. ``fits``, ``paths``, ``path_details`` and ``has_room`` are in
+    the order of the query.
+    """
 
     id: str = ""
     hostname: str = ""
-    #: Why it takes no tasks, such as ``down`` or ``drained``.
+    #: Why the node takes no tasks, such as ``down`` or ``drained``; empty if it takes tasks.
     state: str = ""
-    #: Its release cannot fill a volume, or unpack secrets.
+    #: Whether the node's release is too old to fill a volume or to unpack secrets.
     outdated: bool = False
+    #: For each placement, whether the node meets its constraints and platforms.
     fits: tuple[bool, ...] = ()
     paths: tuple[PathState, ...] = ()
     #: Why ``paths`` is not known.
     error: str = ""
-    #: Whether the scheduler would place each group on it.
+    #: For each group, whether the scheduler would place it on the node.
     has_room: tuple[bool, ...] = ()
     #: Whether all managers keep services that share a volume together. The same for every node.
     keeps_groups: bool = False
-    #: Whether paths can be recorded on it.
+    #: Whether the swarm can record paths of this node.
     keeps_paths: bool = False
     path_details: tuple[PathDetails, ...] = ()
     #: Whether all managers record paths with unusual spaces and joiners. The same for every node.

@@ -5,8 +5,10 @@ from pyswarm.common.types.service import RegistryAuth
 
 
 class ImageQuery(Object, frozen=True):
-    """Asks a node for the image of that name, or for the one with that ``key`` if there is one. With ``push_id``,
-    asks how far that image is, which the node was told to have by the push with that id."""
+    """Asks a node for its image with this ``name``, or with this ``key`` if a key is given.
+
+    With a ``push_id``, it asks instead how far the transfer of the image is that this push has sent to the node.
+    """
 
     name: str = ""
     key: str = ""
@@ -14,27 +16,29 @@ class ImageQuery(Object, frozen=True):
 
 
 class ImageCopy(Object, frozen=True):
-    """A node's image of some name, by the ``key`` of its content (``common.docker.image_content``). Without a key
-    there is no image."""
+    """Describes the image that one node has under a name."""
 
     node_id: str = ""
     hostname: str = ""
+    #: The key of the image's content (``common.docker.image_content``); empty if the node has no usable image.
     key: str = ""
     size_bytes: int = 0
-    #: It came from the swarm, and is replaced when the name means another image.
+    #: Whether the image came from the swarm. Such an image is replaced when its name comes to mean another image.
     from_swarm: bool = False
-    #: When it was built or, unless it came from the swarm, last tagged; by the node's clock. 0 if unknown.
+    #: When the image was built or, unless it came from the swarm, last tagged; by the node's clock. 0 if unknown.
     changed_s: float = 0.0
-    #: The engine lists an image of that name, but lacks parts of it. Such a copy has no key.
+    #: Whether the engine lists an image of that name, but lacks parts of it. Such a copy has no key.
     is_incomplete: bool = False
-    #: As images name it. Empty from nodes of release 0.4.
+    #: The image's CPU architecture, such as ``amd64``. Empty from nodes of release 0.4.
     architecture: str = ""
-    #: It has the tag that ``compose`` gives its builds.
+    #: Whether the image has the tag that ``compose`` gives its builds.
     has_source_tag: bool = False
 
 
 class ImageOrder(Object, frozen=True):
-    """Has a node send an image to the manager at ``addr``, which knows the transfer by ``order_id``."""
+    """The order for a node to send an image to the manager at ``addr``, which knows the transfer by
+    ``order_id``.
+    """
 
     name: str = ""
     key: str = ""
@@ -42,27 +46,27 @@ class ImageOrder(Object, frozen=True):
     order_id: str = ""
 
 
-#: The states of an image that a node was told to have.
+#: The values of ``ImageArrival.state``.
 THERE, COMING, FAILED = "there", "coming", "failed"
 
 
 class ImageArrival(Object, frozen=True):
-    """How far an image is that a node was told to have."""
+    """The progress of an image that a node was told to fetch."""
 
     node_id: str = ""
     hostname: str = ""
     key: str = ""
     state: str = COMING
-    #: Of the layers that the node lacks; unknown at first.
+    #: Both sizes count only the layers that the node lacks, and are unknown at first.
     received_bytes: int = 0
     total_bytes: int = 0
     error: str = ""
-    #: Only for the copies that the swarm makes by itself.
+    #: The image's name. Set only for the copies that the swarm makes by itself.
     name: str = ""
 
 
 class WantedImage(Object, frozen=True):
-    """Has a node get an image: with a ``key`` from the swarm, otherwise from its registry."""
+    """The order for a node to fetch an image: from the swarm if it has a ``key``, otherwise from its registry."""
 
     name: str = ""
     key: str = ""
@@ -74,7 +78,7 @@ class WantedImage(Object, frozen=True):
 
 
 class ImagePush(Object, frozen=True):
-    """An image on its way to nodes, by the ``key`` of its content."""
+    """The progress of ``image push`` on each node, for the image whose content has this ``key``."""
 
     key: str = ""
     push_id: str = ""
@@ -96,30 +100,34 @@ class ImageInfo(Object, frozen=True):
     size_bytes: int = 0
     labels: dict[str, str] = {}
     parent: str = ""
-    #: Filled in by the leader if a service has the image: ``NodeImage.source_tags``.
+    #: The ``NodeImage.source_tags``, which the leader fills in if a service uses the image.
     source_tags: tuple[str, ...] = ()
 
 
 class ImageInventory(Object, frozen=True):
-    """A node's images, the ids of those that pyswarm put there and that newer ones have superseded, and the wanted
-    images that are on their way or did not arrive."""
+    """A node's list of its images, and of the images that it is still fetching."""
 
     images: tuple[ImageInfo, ...] = ()
+    #: The IDs of the images that pyswarm put on the node, and that newer images have superseded.
     superseded: tuple[str, ...] = ()
+    #: The wanted images that are on their way, or did not arrive.
     arrivals: tuple[ImageArrival, ...] = ()
-    #: Only a node with superseded images looks.
+    #: Whether the disk with the images is low on space. Only a node with superseded images checks that.
     is_low_on_space: bool = False
 
 
 class ImageFilter(Object, frozen=True):
-    """Docker's filters for images. When images are removed, those that are called one of ``keep`` stay."""
+    """Selects images to list or to prune, with Docker's filters."""
 
     filters: dict[str, tuple[str, ...]] = {}
+    #: The names of images that are not removed.
     keep: tuple[str, ...] = ()
 
 
 class ImagesPruned(Object, frozen=True):
-    """What a node removed, in the engine's words."""
+    """The result of pruning one node's images: what was removed, in the engine's words, and the space that this
+    freed.
+    """
 
     node_id: str = ""
     hostname: str = ""
@@ -128,8 +136,9 @@ class ImagesPruned(Object, frozen=True):
 
 
 class RemovalCheck(Object, frozen=True):
-    """Whether an image may be removed from a host. ``needed_by`` is the service for which it is the last copy.
-    ``keeps_parents``: a service needs one of its nameless parents, which the engine would remove with it."""
+    """A node's verdict on whether an image may be removed from its host."""
 
+    #: The service for which the image is the last copy; empty if the image may be removed.
     needed_by: str = ""
+    #: Whether a service needs one of the image's nameless parents, which the engine would remove with the image.
     keeps_parents: bool = False

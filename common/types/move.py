@@ -8,12 +8,14 @@ from pyswarm.common.types.base import Object
 
 #: A number of bytes that a node reports.
 ByteCount = Annotated[int, msgspec.Meta(ge=0, lt=2**60)]
-#: Begins the name of a plain volume's copy until that is complete.
+#: Begins the name that the copy of a plain volume has on the target node until it is complete.
 STAGING_PREFIX = "pyswarm-move-"
 
 
 class MovedVolume(Object, frozen=True):
-    """A volume as its source node has it. A plain one has no size and no file system."""
+    """Describes a volume that is being moved, as its source node has it. A plain volume has no size and no file
+    system.
+    """
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -21,12 +23,14 @@ class MovedVolume(Object, frozen=True):
     size_bytes: ByteCount = 0
     file_system: str = ""
     used_bytes: ByteCount = 0
-    #: Of a path: ``Volume.mount_point``, which only its source checks.
+    #: If the volume is a path of the host: its ``Volume.mount_point``, which only the source node checks.
     mount_point: str = ""
 
 
 class MoveRound(Object, frozen=True):
-    """One run of rsync. The last one compares every file, and needs the volume's containers stopped."""
+    """The order for one run of rsync in a volume's move. The last round compares every file, and needs the
+    volume's containers stopped.
+    """
 
     volume: MovedVolume = MovedVolume()
     is_first: bool = False

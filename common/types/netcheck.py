@@ -5,92 +5,104 @@ from pyswarm.common.types.network import NetworkTransport
 
 
 class Finding(Object, frozen=True, omit_defaults=False):
-    """Something on a host that is, or was, not as it should be. ``kind``: ``fdb``, ``neighbour``, ``device``,
-    ``address``, ``rule``, ``route``, ``setting``, ``table`` (of nftables), ``vip``, ``names``, ``network``,
-    ``mtu`` or ``path`` (to a container of another host); ``what``: ``missing``, ``wrong``, ``surplus`` or
-    ``failed``. ``network`` is empty for what serves all networks. ``age_seconds``: how many seconds ago it was
-    repaired."""
+    """A fault that the network check has found in one host's data plane, and perhaps repaired."""
 
+    #: What is affected: ``fdb``, ``neighbour``, ``device``, ``address``, ``rule``, ``route``, ``setting``,
+    #: ``table`` (of nftables), ``vip``, ``names``, ``network``, ``mtu`` or ``path`` (to a container of another
+    #: host).
     kind: str = ""
+    #: ``missing``, ``wrong``, ``surplus`` or ``failed``.
     what: str = ""
     text: str = ""
+    #: Empty for something that serves all networks.
     network: str = ""
     repaired: bool = True
+    #: How long ago the fault was repaired.
     age_seconds: float = 0.0
 
 
 class TransportProbe(Object, frozen=True, omit_defaults=False):
-    """One transport to another host: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``. ``mtu`` is the
-    largest packet of a container that it has to carry, and ``path_mtu`` the largest up to that size that came
-    back; both are 0 if that was not measured."""
+    """The result of probing one transport to another host."""
 
+    #: ``vxlan``, ``routed``, ``udp``, ``wireguard`` or ``relayed``.
     name: str = ""
     ok: bool = False
+    #: The largest packet of a container that the transport has to carry; 0 if the size was not measured.
     mtu: int = 0
+    #: The largest packet, up to ``mtu``, that came back; 0 if the size was not measured.
     path_mtu: int = 0
 
 
 class ProbeResult(Object, frozen=True, omit_defaults=False):
-    """Whether a packet came back from another host through every tunnel, and after how many milliseconds; if not,
-    ``error`` says why. Releases before 0.3 report no ``transports``."""
+    """The result of probing another host: whether a packet came back through every tunnel, and the round-trip time
+    or the error.
+    """
 
     node_id: str = ""
     ok: bool = False
     rtt_ms: float = 0.0
     error: str = ""
+    #: Releases before 0.3 do not report them.
     transports: tuple[TransportProbe, ...] = ()
 
 
 class NodeCheck(Object, frozen=True, omit_defaults=False):
-    """The results of one host. ``compared``: how many entries, rules and tables were checked. ``more``: how many
-    findings were left out. ``asked``: how many containers of other hosts, on networks that they share with
-    containers of this one, were asked to answer. ``error``: why the host did not answer."""
+    """The results of the network check on one host."""
 
     node_id: str = ""
     hostname: str = ""
+    #: Why the host did not answer.
     error: str = ""
+    #: The results of the probes to other hosts, whether they succeeded or not.
     reached: tuple[ProbeResult, ...] = ()
     findings: tuple[Finding, ...] = ()
+    #: How many findings were left out.
     more: int = 0
+    #: How many entries, rules and tables were checked.
     compared: int = 0
+    #: How many containers of other hosts were probed, on networks that they share with containers of this host.
     asked: int = 0
 
 
 class UnreachableContainer(Object, frozen=True):
-    """A container of another host, ``node_id``, that did not answer on a network. ``own``: it is a user's own,
-    which keeps its address even when it is stopped."""
+    """A container on another host, ``node_id``, that did not answer a probe on a network."""
 
     network: str = ""
     name: str = ""
     addr: str = ""
     mac: str = ""
     node_id: str = ""
+    #: Whether it is a user's standalone container, which keeps its address even when it is stopped.
     own: bool = False
 
 
 class NodeReport(NodeCheck, frozen=True):
-    """A host's results for the leader, who compares them with those of the others. ``idle``: addresses of its
-    containers that do not run; None from hosts of the first release, which do not report them."""
+    """A host's results of the network check, with the details that the leader needs to compare them with the
+    results of other hosts.
+    """
 
     unanswered: tuple[UnreachableContainer, ...] = ()
+    #: The addresses of the host's containers that do not run; None from hosts of the first release, which do not
+    #: report them.
     idle: tuple[str, ...] | None = None
 
 
 class NetworkCheck(Object, frozen=True, omit_defaults=False):
-    """The results of all hosts, sorted by host name."""
+    """The results of the network check on all hosts, sorted by hostname."""
 
     nodes: tuple[NodeCheck, ...] = ()
 
 
 class NetworkCheckQuery(Object, frozen=True):
-    """``networks``: the ids of the networks to check; empty means all."""
+    """Asks for a check of the data plane of the networks with these IDs, or of all networks if none is given."""
 
     networks: tuple[str, ...] = ()
 
 
 class MapEntry(Object, frozen=True):
-    """The owner of an address or a MAC address on a network. ``node`` is empty if it belongs to no particular
-    host."""
+    """Names the owner of an IP or MAC address on a network. ``node`` is empty if the owner is on no particular
+    host.
+    """
 
     addr: str = ""
     mac: str = ""
@@ -99,15 +111,19 @@ class MapEntry(Object, frozen=True):
 
 
 class NetworkMap(Object, frozen=True):
-    """How a host identifies the frames of one network: its VNI, the ``device`` and ``port`` that they pass, and
-    the owners of addresses. ``hosts``: underlay address -> host name. ``here``: this host has joined the
-    network. The ``device`` of an encrypted network carries its frames without VXLAN headers."""
+    """What one host knows about a network in order to recognize its frames, and to name their senders and
+    receivers.
+    """
 
     name: str = ""
     vni: int = 0
+    #: The device that the frames pass. The device of an encrypted network carries them without VXLAN headers.
     device: str = ""
+    #: The UDP port that the frames pass.
     port: int = 0
+    #: The hostname for each underlay address.
     hosts: dict[str, str] = {}
+    #: Whether this host has joined the network.
     here: bool = False
     entries: tuple[MapEntry, ...] = ()
     transport: NetworkTransport = NetworkTransport.VXLAN

@@ -30,14 +30,14 @@ class IPAMConfig(Object, frozen=True):
 
 
 class NetworkSpec(Object, frozen=True):
-    """What the user asked for."""
+    """The settings of an overlay network, as the user gave them."""
 
     name: str = ""
     labels: dict[str, str] = {}
     driver: str = "overlay"
     internal: bool = False
     attachable: bool = False
-    #: The one network through which published ports reach tasks that have no other network.
+    #: Whether this is the one network through which published ports reach tasks that have no other network.
     ingress: bool = False
     ipam: tuple[IPAMConfig, ...] = ()
     options: dict[str, str] = {}
@@ -61,5 +61,5 @@ class Network(Object, frozen=True):
 
 @lru_cache(maxsize=16_384)
 def network_of(text: str) -> IPv4Network:
-    """Parses a stored subnet, each only once: every new network is compared with all others."""
+    """Parses a stored subnet. The results are cached, because every new network is compared with all others."""
     return IPv4Network(text)

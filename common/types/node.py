@@ -18,7 +18,9 @@ class NodeRole(StrEnum):
 
 
 class NodeAvailability(StrEnum):
-    """``pause``: gets no new tasks. ``drain``: has no tasks at all."""
+    """Whether a node takes tasks. With ``pause`` it gets no new tasks, and with ``drain`` it has no tasks at
+    all.
+    """
 
     ACTIVE = "active"
     PAUSE = "pause"
@@ -28,18 +30,19 @@ class NodeAvailability(StrEnum):
 class NodeState(StrEnum):
     """Whether the managers hear from the node's agent."""
 
+    #: The node has never had a session.
     UNKNOWN = "unknown"
     DOWN = "down"
     READY = "ready"
+    #: The agent is silent or has closed its connection, and the leader still waits for it to return.
     DISCONNECTED = "disconnected"
 
 
 class NodeExtras(Object, frozen=True):
-    """Settings that Docker's nodes do not have. In the API's JSON they are under ``Pyswarm``.
+    """A node's settings that Docker's nodes do not have. In the API's JSON they are under ``Pyswarm``."""
 
-    ``drain_order``: ``stop-first``, or ``start-first`` to start each replacement before its task ends.
-    """
-
+    #: How a drain replaces tasks: ``stop-first``, or ``start-first`` to start each replacement before its task
+    #: ends.
     drain_order: str = "stop-first"
 
 
@@ -54,21 +57,21 @@ class NodeSpec(Object, frozen=True):
 
 
 class Platform(Object, frozen=True):
-    """As the engine reports it: ``x86_64``, ``linux``."""
+    """A CPU architecture and an operating system, such as ``x86_64`` and ``linux``."""
 
     architecture: str = ""
     os: str = ""
 
 
 class NamedGenericResource(Object, frozen=True):
-    """One particular resource of a kind, such as GPU-2."""
+    """One particular generic resource of a kind, such as the GPU that is called ``GPU-2``."""
 
     kind: str = ""
     value: str = ""
 
 
 class DiscreteGenericResource(Object, frozen=True):
-    """A number of resources of a kind."""
+    """A number of interchangeable generic resources of a kind."""
 
     kind: str = ""
     value: int = 0
@@ -82,7 +85,9 @@ class GenericResource(Object, frozen=True):
 
 
 class Resources(Object, frozen=True):
-    """CPU in billionths of a core, memory in bytes; 0 means no limit or nothing reserved."""
+    """The resources that a node has or a task reserves: CPU in billionths of a core, memory in bytes, and generic
+    resources. 0 reserves nothing.
+    """
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -90,7 +95,11 @@ class Resources(Object, frozen=True):
 
 
 class PluginDescription(Object, frozen=True):
-    """A driver of an engine: ``type`` is Volume, Network or Log."""
+    """An entry in an engine's list of drivers, whose ``type`` is ``Volume``, ``Network`` or ``Log``.
+
+    Agents also report facts about their node as entries of the type ``Pyswarm``, because managers of every release
+    store those.
+    """
 
     type: str = ""
     name: str = ""
@@ -113,7 +122,7 @@ class HostRoute(Object, frozen=True):
     device: str = ""
 
     def described_for(self, host: str) -> str:
-        """``10.8.0.0/16, to which host h1 has a route (tun0)``."""
+        """Returns the route as a phrase for a message: ``10.8.0.0/16, to which host h1 has a route (tun0)``."""
         return f"{self.subnet}, to which {host} has a route" + (f" ({self.device})" if self.device else "")
 
 
@@ -125,49 +134,51 @@ def overlapping_route(subnet: IPv4Network, routes: Iterable[HostRoute]) -> HostR
     return None
 
 
-#: How many of its listening ports and routes a node reports at most: the lowest, and the widest. More are refused.
+#: The most listening ports and routes that a node reports; more are refused. A node chooses its lowest ports and
+#: its widest routes.
 MAX_LISTENING = 4096
 MAX_ROUTES = 128
 MAX_REPORTED_VOLUMES = 256
 
 
 class VolumeSpace(Object, frozen=True):
-    """What a node has for volumes with a size."""
+    """A node's report of its disk space for volumes with a size."""
 
-    #: Above the space that its disk keeps free. It is reported again when it has changed by a twentieth.
+    #: The space for new volumes, without the reserve that the disk keeps free. It is reported again when it has
+    #: changed by a twentieth.
     free_bytes: int = 0
-    #: Those that it has the programs for.
+    #: The file systems for which the node has the programs.
     file_systems: tuple[str, ...] = ()
-    #: The bytes of its volumes, by name. They are not part of ``free_bytes``.
+    #: The size in bytes of each of the node's volumes, by name. These bytes are not part of ``free_bytes``.
     sizes: dict[str, int] = {}
+    #: The names of the volumes that are nearly full.
     nearly_full: tuple[str, ...] = ()
 
 
 class NodeDescription(Object, frozen=True):
-    """What a node says about itself at each session.
-
-    ``engine_error`` is why its engine cannot run tasks, ``role_error`` why the node does not yet do what its role
-    says. ``engine_lost``: the engine has been away for so long that its tasks are to run elsewhere.
-    """
+    """What a node reports about itself at each session."""
 
     hostname: str = ""
     platform: Platform = Platform()
     resources: Resources = Resources()
     engine: EngineDescription = EngineDescription()
+    #: Why the node's engine cannot run tasks.
     engine_error: str = ""
+    #: Whether the engine has been away for so long that its tasks are to run elsewhere.
     engine_lost: bool = False
     #: Ports on which the host itself listens, as ``tcp/22``.
     listening: tuple[str, ...] = ()
+    #: Why the node does not yet do what its role says.
     role_error: str = ""
     #: Addresses that no cluster network may cover: the host's LAN, its engine's bridges, a VPN.
     routes: tuple[HostRoute, ...] = ()
     #: The largest packet of a container that reaches other hosts without being split; 0 if not known.
     mtu: int = 0
-    #: Stored only once the swarm has other things of that format.
+    #: The space for volumes with a size. It is stored only once the swarm has other objects of format 3.
     volume_space: Annotated[VolumeSpace | None, Since(3)] = None
     #: The host's public WireGuard key in base64; empty if it cannot run encrypted networks.
     wireguard_key: Annotated[str, Since(3)] = ""
-    #: Why it cannot, and what to do.
+    #: Why the host cannot run encrypted networks, and what to do.
     wireguard_error: Annotated[str, Since(3)] = ""
     #: Why the host's HTTPS proxy does not run, or does not follow changes, and what to do.
     proxy_error: Annotated[str, Since(3)] = ""
@@ -175,28 +186,29 @@ class NodeDescription(Object, frozen=True):
     shares: Annotated[dict[str, str], Since(5)] = {}
 
 
-#: The message of a node that is down because the swarm was restored without it.
+#: The message of a former manager that is down because the swarm was restored without it.
 RESTORED_MESSAGE = "it was a manager before the swarm was restored"
-#: The same for a worker, when the swarm came from a backup store.
+#: The message of a worker that has not been seen since the swarm was restored from a backup store.
 RECOVERED_MESSAGE = "it has not been seen since the swarm was restored"
 #: The message of a node that is disconnected because it is silent.
 SUSPECT_MESSAGE = "no heartbeats; waiting, as its host may only be slow"
 
 
 class NodeStatus(Object, frozen=True):
-    """The managers' view of a node."""
+    """The managers' view of whether a node is up."""
 
     state: NodeState = NodeState.UNKNOWN
     message: str = ""
     addr: str = ""
     #: Since when ``state`` has its present value.
     since: datetime | None = None
-    #: The node is down only because its engine is: the agent is heard, and the rest of the node goes on working.
+    #: Whether the node is down only because its engine is. The agent is heard, and the rest of the node goes on
+    #: working.
     engineless: bool = False
 
     @property
     def is_away(self) -> bool:
-        """Whether the host's agent does not report."""
+        """Whether the node is down because its agent does not report, and not only because its engine is down."""
         return self.state is NodeState.DOWN and not self.engineless
 
     @property
@@ -205,13 +217,17 @@ class NodeStatus(Object, frozen=True):
         return self.state is NodeState.DISCONNECTED and self.message == SUSPECT_MESSAGE
 
     def turned(self, state: NodeState, message: str, at: datetime, *, engineless: bool = False) -> "NodeStatus":
-        """The status with ``state``; ``since`` changes to ``at`` only if the state does."""
+        """Returns a copy of the status with the given state and message. ``since`` changes to ``at`` only if the
+        state changes.
+        """
         since = self.since if state is self.state else at
         return NodeStatus(state=state, message=message, addr=self.addr, since=since, engineless=engineless)
 
 
 class ManagerStatus(Object, frozen=True):
-    """The address ``ip:2377`` of a manager; leader and reachability are filled in when it is read."""
+    """What a node has only as a manager: its address ``ip:2377``, and whether it leads and is reachable. The last
+    two are filled in when the node is read.
+    """
 
     leader: bool = False
     reachability: str = "reachable"
@@ -227,8 +243,7 @@ class NodeImage(Object, frozen=True):
 
 
 class Node(Object, frozen=True):
-    """A host that joined the cluster. ``underlay_addr`` is the address that it advertises, ``spec_after`` the
-    last version of the node that had another spec."""
+    """The stored record of a host that has joined the cluster."""
 
     id: str
     version: Version = Version()
@@ -238,15 +253,18 @@ class Node(Object, frozen=True):
     description: NodeDescription = NodeDescription()
     status: NodeStatus = NodeStatus()
     manager_status: ManagerStatus | None = None
+    #: The address that the node advertises.
     underlay_addr: str = ""
     #: This host's number in the routing mesh, from 1; 0 until it has one.
     mesh_index: int = 0
+    #: The last version of the node that had another spec.
     spec_after: int = 0
-    #: Until then the node gets a new certificate although its old one has expired.
+    #: Until this time, the node gets a new certificate although its old one has expired.
     readmit_until: Annotated[datetime | None, Since(2)] = None
     #: Where other hosts send the packets of containers, if that is not the advertised address.
     data_path_addr: Annotated[str, Since(3)] = ""
-    #: Those of services that no registry is known to have, as of the node's last answer.
+    #: The images of services that the node has and that no registry is known to have, as of the node's last
+    #: answer.
     images: Annotated[tuple[NodeImage, ...], Since(4)] = ()
 
     @property
@@ -261,5 +279,7 @@ class Node(Object, frozen=True):
 
     @property
     def runs_on(self) -> bool:
-        """Whether its containers go on although the node is down."""
+        """Whether the node's containers keep running although it is down: only its engine is down, and that has
+        live restore.
+        """
         return self.status.engineless and self.description.engine.live_restore

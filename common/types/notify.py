@@ -11,13 +11,13 @@ from pyswarm.common.errors import InvalidArgument
 from pyswarm.common.types.base import EPOCH, Object, Since
 from pyswarm.common.types.status import Severity
 
-#: The target of this name gets no messages. Its URL is called each minute.
+#: The name of a special target, which gets no messages. Its URL is called each minute.
 HEARTBEAT = "heartbeat"
 MAX_SILENCE_S = 24 * 3600
 #: Beyond this, the oldest undelivered notifications are dropped.
 MAX_QUEUED = 200
-#: A target's error begins with this after a message that is not sent again. Later deliveries do not end such an
-#: error, as they do not bring that message.
+#: Begins a target's error after a message that is not sent again. Later deliveries do not clear such an error,
+#: because they do not bring the lost message.
 GIVEN_UP = "a message was given up"
 GIVEN_UP_SHOWN_FOR = timedelta(days=1)
 MAX_URL_CHARS = 4096
@@ -26,7 +26,7 @@ _URL = re.compile(r"[a-zA-Z0-9]+://[^\x00-\x1f\x7f]*")
 
 
 class NotifyTarget(Object, frozen=True):
-    """A URL that gets notifications. It is a secret: clients get only its scheme."""
+    """A named URL to which the swarm sends notifications. The URL is a secret: clients get only its scheme."""
 
     name: str
     url: str = ""
@@ -49,7 +49,9 @@ class NotifyTarget(Object, frozen=True):
 
 
 class Notification(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """One thing that people are told. It quotes no application."""
+    """One message for the people who run the swarm, such as a new or a resolved problem. It quotes no output of an
+    application.
+    """
 
     event: Literal["problem", "resolved", "failover", "test"]
     #: The same for a problem and its resolution.
@@ -65,14 +67,18 @@ class Notification(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class Queued(Object, frozen=True):
-    """A notification with the names of the targets that have yet to get it."""
+    """An entry of the queue of notifications: a notification, and the names of the targets that have yet to get
+    it.
+    """
 
     notification: Notification
     targets: tuple[str, ...]
 
 
 class Alert(Object, frozen=True):
-    """A problem that was announced. It is kept for a while after it is resolved, in case it comes back."""
+    """The record of a problem that was announced. It is kept for a while after the problem is resolved, in case
+    the problem comes back.
+    """
 
     id: str
     severity: Severity = Severity.ERROR
@@ -80,12 +86,15 @@ class Alert(Object, frozen=True):
     #: While this service fails for another cause, or one of these nodes is not ready, the problem may be hidden.
     service: str = ""
     node_ids: tuple[str, ...] = ()
+    #: Whether the problem has come back after it was resolved.
     is_flapping: bool = False
     resolved_at: datetime | None = None
 
 
 class RebootSilence(Object, frozen=True):
-    """Holds back the problems that the reboot of one node causes. ``node reboot`` extends it at each step."""
+    """A period in which the problems that one node's reboot causes are not announced. ``node reboot`` extends it
+    at each step.
+    """
 
     node_id: str
     silent_until: datetime
@@ -97,18 +106,18 @@ class Notifications(Object, frozen=True):
     targets: tuple[NotifyTarget, ...] = ()
     alerts: tuple[Alert, ...] = ()
     queue: tuple[Queued, ...] = ()
-    #: No problem is announced before then.
+    #: No problem is announced before this time.
     silent_until: datetime = EPOCH
-    #: There is one for each node, as two users may reboot two nodes at once.
+    #: One silence for each node that is being rebooted, as two users may reboot two nodes at once.
     reboot_silences: Annotated[tuple[RebootSilence, ...], Since(6)] = ()
 
     @property
     def receivers(self) -> tuple[NotifyTarget, ...]:
-        """The targets that get messages."""
+        """The targets that get messages, which are all but the heartbeat."""
         return tuple(each for each in self.targets if each.name != HEARTBEAT)
 
     def is_silent(self, now: datetime) -> bool:
-        """Whether all problems are held back."""
+        """Returns whether a silence holds back all problems at this time."""
         return _lasts(self.silent_until, now)
 
     def silenced_reboots(self, now: datetime) -> frozenset[str]:
@@ -116,13 +125,17 @@ class Notifications(Object, frozen=True):
         return frozenset(silence.node_id for silence in self.reboot_silences if _lasts(silence.silent_until, now))
 
     def with_reboot_silence(self, new: RebootSilence, now: datetime) -> Self:
-        """Replaces the silence of a node's reboot, and forgets the silences that have ended."""
+        """Returns a copy in which ``new`` replaces the silence of its node's reboot, without the silences that
+        have ended.
+        """
         others = [silence for silence in self.reboot_silences if silence.node_id != new.node_id]
         lasting = tuple(silence for silence in (*others, new) if _lasts(silence.silent_until, now))
         return replace(self, reboot_silences=lasting)
 
     def with_queued(self, notifications: Iterable[Notification]) -> Self:
-        """Queues notifications for all receivers. None is told of its own failure."""
+        """Returns a copy with the notifications queued for all receivers. No target is told of its own failure,
+        and the oldest entries beyond ``MAX_QUEUED`` are dropped.
+        """
         added = (
             Queued(new, tuple(each.name for each in self.receivers if new.id != failure_id(each.name)))
             for new in notifications
@@ -130,11 +143,11 @@ class Notifications(Object, frozen=True):
         return replace(self, queue=(*self.queue, *(each for each in added if each.targets))[-MAX_QUEUED:])
 
     def queued_for(self, name: str) -> list[Notification]:
-        """What a target has yet to get, the oldest first."""
+        """Returns the notifications that the target with this name has yet to get, the oldest first."""
         return [each.notification for each in self.queue if name in each.targets]
 
     def without_queued(self, name: str, notifications: Iterable[Notification]) -> Self:
-        """Takes notifications out of a target's queue."""
+        """Returns a copy in which these notifications are no longer queued for the target with this name."""
         done = set(notifications)
         left = (
             replace(each, targets=tuple(t for t in each.targets if t != name or each.notification not in done))
@@ -143,7 +156,9 @@ class Notifications(Object, frozen=True):
         return replace(self, queue=tuple(each for each in left if each.targets))
 
     def with_result(self, target: NotifyTarget, error: str, now: datetime) -> Self:
-        """Records that a target fails, or without ``error`` that it works, unless it has another URL by now."""
+        """Returns a copy that records that a target fails with ``error``, or that it works if ``error`` is empty.
+        Nothing changes if the target has another URL by now.
+        """
         targets = (
             replace(each, error=error, failing_since=(each.failing_since or now) if error else None)
             if (each.name, each.url) == (target.name, target.url)
@@ -153,11 +168,11 @@ class Notifications(Object, frozen=True):
         return replace(self, targets=tuple(targets))
 
     def with_lost_message(self, target: NotifyTarget, reason: str, now: datetime) -> Self:
-        """Records that a message to a target was given up just now."""
+        """Returns a copy that records that a message to the target was given up just now."""
         return self.with_result(target, "", now).with_result(target, f"{GIVEN_UP}: {reason}", now)
 
     def without_old_losses(self, now: datetime) -> Self:
-        """Ends the errors about messages that were given up long ago."""
+        """Returns a copy without the targets' errors about messages that were given up a day or more ago."""
         changed = self
         for target in self.targets:
             if target.has_lost_message and abs(now - (target.failing_since or now)) >= GIVEN_UP_SHOWN_FOR:
@@ -166,17 +181,20 @@ class Notifications(Object, frozen=True):
 
 
 def _lasts(silent_until: datetime, now: datetime) -> bool:
+    """Returns whether a silence that ends at ``silent_until`` is in effect now."""
     # An end that is much further away than any silence lasts was set by a clock that has been corrected since.
     return now < silent_until <= now + timedelta(seconds=MAX_SILENCE_S, hours=1)
 
 
 def failure_id(name: str) -> str:
-    """The id of the problem of a target whose deliveries fail."""
+    """Returns the ID of the problem that says that deliveries to the target with this name fail."""
     return f"swarm/notify/{name}"
 
 
 def check_name(name: str) -> str:
-    """Returns a target's name. Raises InvalidArgument without quoting it, as it may be a URL by mistake."""
+    """Returns a target's name if it is valid. Otherwise raises InvalidArgument, which does not quote the name, as
+    it may be a secret URL by mistake.
+    """
     if not _NAME.fullmatch(name):
         raise InvalidArgument(
             'invalid name: use at most 63 letters, digits, "_", "." and "-", and begin with a letter or digit'
@@ -185,7 +203,7 @@ def check_name(name: str) -> str:
 
 
 def check_url(name: str, url: str) -> None:
-    """Raises InvalidArgument for what cannot be the URL of this target."""
+    """Raises InvalidArgument unless ``url`` has the form of a URL for the target with this name."""
     if name == HEARTBEAT and not url.lower().startswith(("http://", "https://")):
         raise InvalidArgument("invalid heartbeat URL: it must begin with http:// or https://")
     if len(url) > MAX_URL_CHARS or not _URL.fullmatch(url):

@@ -8,9 +8,10 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class OperationState(enum.Enum):
-    """``ABORTING``: it has failed or was cancelled, and nodes remove what it has left."""
+    """Whether an operation is still running, or how it has ended."""
 
     RUNNING = "running"
+    #: The operation has failed or was cancelled, and nodes are removing what it has left behind.
     ABORTING = "aborting"
     COMPLETED = "completed"
     FAILED = "failed"
@@ -18,28 +19,32 @@ class OperationState(enum.Enum):
 
     @property
     def ended(self) -> bool:
-        """Whether nothing more happens."""
+        """Whether the operation is over, including any cleanup."""
         return self not in (OperationState.RUNNING, OperationState.ABORTING)
 
 
 class OperationSpec(Object, frozen=True):
-    """What an operation is about. ``name`` is for people, as in ``h1/data``; ``labels`` have its stack."""
+    """Says what kind of work an operation is, and which volumes it uses."""
 
     kind: str = ""
+    #: What the operation works on, for people, as in ``h1/data``.
     name: str = ""
+    #: Labels, among them the label of the stack to which the operation belongs.
     labels: dict[str, str] = {}
     #: The ids of the volumes that no other operation may use meanwhile. They need not exist.
     volumes: tuple[str, ...] = ()
     #: The id of the operation that this one is a part of.
     parent: str = ""
-    #: Nobody has asked for it, so it is cancelled when anything else needs its volumes.
+    #: Whether the operation is cancelled when anything else needs its volumes, because no user has asked for it.
     is_preemptible: Annotated[bool, Since(4)] = False
-    #: A backup before a deployment, whose end says nothing about the schedule of its volumes.
+    #: Whether it is a backup before a deployment, whose outcome says nothing about the schedule of its volumes.
     is_for_deployment: Annotated[bool, Since(5)] = False
 
 
 class Operation(Object, frozen=True):
-    """An operation and how far it is. Whichever manager leads continues it from here."""
+    """The stored record of long work on volumes, such as a backup or a move, and of its progress. Whichever
+    manager leads continues the work from this record.
+    """
 
     id: str
     version: Version = Version()
@@ -49,41 +54,45 @@ class Operation(Object, frozen=True):
     state: OperationState = OperationState.RUNNING
     #: What is being done, in words for the user.
     step: str = ""
-    #: What its kind has to remember, in msgpack.
+    #: The state that this kind of operation has to remember, in MessagePack.
     data: bytes = b""
-    #: Grows with each step and each repetition of one, so that nodes can tell a new order from one they have.
+    #: Grows with each step and each retry, so that a node can tell a new order from an order that it already has.
     sequence: int = 0
-    #: How often the present step was repeated.
+    #: How often the present step was retried.
     retries: int = 0
     #: The ids of the volumes whose tasks are kept stopped.
     stops: tuple[str, ...] = ()
     #: Whether it is too late to cancel.
     is_committed: bool = False
-    #: What it has made, such as the id of a backup.
+    #: What the operation has made, such as the ID of a backup.
     result: str = ""
     warnings: tuple[str, ...] = ()
-    #: Why it has failed; empty if it was cancelled.
+    #: Why the operation has failed; empty if it was cancelled.
     error: str = ""
 
 
 class OperationProgress(Object, frozen=True):
-    """How far the present step of an operation is. Only the leader knows that. A total of 0 is unknown."""
+    """The progress of an operation's present step, which only the leader knows."""
 
     done_bytes: int = 0
+    #: 0 if it is not known.
     total_bytes: int = 0
     bytes_per_second: int = 0
+    #: What the step is waiting for, in words for the user.
     waits_for: str = ""
 
 
 class OperationStatus(Object, frozen=True):
-    """An operation as users are told of it. Not stored."""
+    """An operation with its progress, as clients get it. Not stored."""
 
     operation: Operation
     progress: OperationProgress = OperationProgress()
 
 
 class StreamEnd(Object, frozen=True):
-    """Where a node meets the node ``peer``: at the manager with the address ``addr``, under the same ``id``."""
+    """Tells a node how to open a byte stream to the node ``peer``: both connect to the manager at ``addr``, and
+    give the same ``id``.
+    """
 
     addr: str = ""
     id: str = ""
@@ -95,24 +104,29 @@ HAS_LATER_ORDER = "this node has a later order for the operation"
 
 
 class JobOrder(Object, frozen=True):
-    """Has a node start a job, unless it has the one with this ``key`` and ``sequence``, and say how far it is.
+    """The order for a node to run a job, which is the node's part in one step of an operation, and to report its
+    progress.
 
-    It replaces the key's job with a lower sequence. Without an ``action`` it does nothing else.
+    The node starts the job unless it already has the job with this ``key`` and ``sequence``. A job with the same
+    key and a lower sequence is replaced.
     """
 
     key: str = ""
     sequence: int = 0
+    #: What the job does. Without an action, the order only ends the key's earlier job.
     action: str = ""
+    #: The encoded arguments of the action.
     body: bytes = b""
     stream: StreamEnd | None = None
 
 
 class NodeJobStatus(Object, frozen=True):
-    """How far a job is. Once it has ``ended``, it has a ``result`` or an error."""
+    """A node's report of the progress of a job. A job that has ``ended`` has a ``result`` or an error."""
 
     ended: bool = False
     result: bytes = b""
     error: str = ""
+    #: The ``code`` of the ``PyswarmError``.
     error_code: str = ""
     done_bytes: int = 0
     total_bytes: int = 0

@@ -11,18 +11,21 @@ MAX_KINDS = 255
 
 
 class PathKind(Object, frozen=True, omit_defaults=False):
-    """The transports from one host to another, as `TransportProbe` names them, and why one of them fails."""
+    """One result of probing the network path between two hosts, which many pairs of hosts may share: the
+    transports in use, as `TransportProbe` names them, and why one of them fails.
+    """
 
     transports: tuple[str, ...] = ()
     error: str = ""
 
 
 class HostNetwork(Object, frozen=True):
-    """The faults of a host's network, other than a firewall. ``has_addrs_of`` are the ids of the nodes whose
-    data-path address it has itself, and ``rival_mac`` is that of another machine that answers for its own."""
+    """The faults of a host's network that the host has found itself, other than those of a firewall."""
 
     conntrack: ConntrackUsage = ConntrackUsage()
+    #: The IDs of the other nodes whose data-path address this host has too.
     has_addrs_of: tuple[str, ...] = ()
+    #: The MAC address of another machine that answers for this host's address.
     rival_mac: str = ""
     #: A text for each reason why published ports do not answer over IPv6.
     ipv6_faults: tuple[str, ...] = ()
@@ -37,9 +40,10 @@ class HostNetwork(Object, frozen=True):
 
 
 class ProbedPaths(Object, frozen=True):
-    """A host's answer to the leader. ``to`` has a byte for each mesh index."""
+    """A host's report to the leader of how it reaches the other hosts."""
 
     kinds: tuple[PathKind, ...] = ()
+    #: For each mesh index, one byte: the position of the path's kind in ``kinds``, from 1, or 0 without a result.
     to: bytes = b""
     #: What the host's own firewall drops although containers need it.
     firewall_faults: tuple[str, ...] = ()
@@ -47,25 +51,30 @@ class ProbedPaths(Object, frozen=True):
 
 
 class NodePaths(Object, frozen=True, omit_defaults=False):
-    """The paths from one host. ``to`` has a byte for each node of the `SwarmPaths`, in their order. It is empty if
-    the host did not answer, and ``error`` says why, or if its release is too old to report them."""
+    """The probed network paths from one host to all others: one row of ``SwarmPaths``."""
 
     node_id: str = ""
     hostname: str = ""
+    #: Why the host did not answer.
     error: str = ""
+    #: One byte for each node of the ``SwarmPaths``, in their order. Empty if the host did not answer, or
+    #: ``is_too_old``.
     to: bytes = b""
+    #: Whether the host's release is too old to report its paths.
     is_too_old: bool = False
 
 
 class SwarmPaths(Object, frozen=True, omit_defaults=False):
-    """The paths between all hosts, which are sorted by name."""
+    """The probed network paths between all pairs of hosts. The hosts are sorted by name."""
 
     kinds: tuple[PathKind, ...] = ()
     nodes: tuple[NodePaths, ...] = ()
 
 
 def kind_number(kinds: dict[PathKind, int], kind: PathKind) -> int:
-    """The byte for a kind, which is added to ``kinds`` if it is new and there is room."""
+    """Returns the byte that stands for a kind of path, and adds a new kind to ``kinds``. Returns 0 for a new kind
+    if there are ``MAX_KINDS`` already.
+    """
     if kind not in kinds and len(kinds) < MAX_KINDS:
         kinds[kind] = len(kinds) + 1
     return kinds.get(kind, 0)

@@ -7,63 +7,79 @@ from pyswarm.common.types.base import Object, Since
 
 
 class ProjectBackupRequest(Object, frozen=True):
-    """Before a deployment, only data with a schedule is backed up, and that says where to and with what pause."""
+    """A request to back up the volumes and paths of a Compose project."""
 
+    #: Whether it is the backup before a deployment. Only data with a schedule is then backed up, and the schedule
+    #: decides on the store and the pause.
     is_for_deployment: bool = False
     store: str = ""
+    #: For how long the backup may pause containers.
     max_pause_s: float = 0.0
-    #: The backup after a move from Docker Compose, of a project whose data has no schedule.
+    #: Whether it is the backup after a move from Docker Compose, of a project whose data has no schedule.
     is_first: Annotated[bool, Since(6)] = False
 
     @property
     def is_automatic(self) -> bool:
-        """Whether the user has not asked for the backup, so that it has to spare large data."""
+        """Whether the user has not asked for the backup, so that it has to leave out large data."""
         return self.is_for_deployment or self.is_first
 
 
 class ProjectRestoreRequest(Object, frozen=True):
-    """Chooses what each volume gets: one of ``backups``, or the data that a restore has ``replaced`` at that time,
-    or else its newest backup up to the time ``at``."""
+    """A request to restore the volumes and paths of a Compose project.
+
+    Each volume gets one of ``backups``, or the data that an earlier restore has replaced at the time ``replaced``,
+    or else its newest backup up to the time ``at``.
+    """
 
     backups: tuple[str, ...] = ()
     replaced: str = ""
     at: datetime | None = None
-    #: The services are not started again.
+    #: Whether the services stay stopped after the restore.
     stay_stopped: bool = False
 
 
 class UnsentRestoreRequest(Object, frozen=True):
-    """Names the unsent data of one task as ``NODE/VOLUME`` or ``NODE:/PATH``, and a backup of each in the same
-    order. A request for the plan has no backups."""
+    """A request to bring back the unsent data of one task: the copies that a failover has left on the former host,
+    with writes that the standby never got.
 
+    A request for the plan has no backups.
+    """
+
+    #: The copies, each as ``NODE/VOLUME`` or ``NODE:/PATH``.
     copies: tuple[str, ...] = ()
+    #: A backup of each copy, in the same order.
     backups: tuple[str, ...] = ()
 
 
 class Part(Object, frozen=True):
-    """A volume or path with its host. Its backup has all that was written before ``at``."""
+    """One volume or path in the backup or restore of a project's data, with the backup that is made or used."""
 
+    #: ``HOST/NAME`` or ``HOST:/PATH``.
     volume: str = ""
     backup_id: str = ""
+    #: The backup has all that was written before this time.
     at: datetime | None = None
-    #: Why nothing is done with it; empty otherwise.
+    #: Why the volume is left out; empty otherwise.
     reason: str = ""
-    #: The unsent data that it gets, with its host.
+    #: The copy with unsent data that the volume gets, with its host.
     unsent: str = ""
     #: The recorded paths that lie in that unsent data, and must not be deleted with it.
     spared: tuple[str, ...] = ()
-    #: The host on which it is restored, if its own host is gone.
+    #: The host on which the volume is restored, if its own host is gone.
     new_host: str = ""
 
 
 class ProjectData(Object, frozen=True):
-    """What a backup or a restore covers."""
+    """The reply to a request to back up or restore a project's data: which volumes and paths are covered, and
+    which are left out.
+    """
 
     parts: tuple[Part, ...] = ()
     left_out: tuple[Part, ...] = ()
     #: The IDs of the operations that were begun.
     operations: tuple[str, ...] = ()
-    #: Nothing was begun, as this backup or measuring is in progress: ask again.
+    #: Names a backup or a measurement that is in progress. If it is set, nothing was begun, and the client asks
+    #: again.
     waits_for: str = ""
     #: The parts that are mount points, whose backups are restored while the project is stopped.
     mount_points: tuple[str, ...] = ()

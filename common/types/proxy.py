@@ -4,23 +4,25 @@ from typing import Final
 
 from pyswarm.common.types.base import Object
 
-#: Their kinds in the stream of assignments. A certificate's id there is its name.
+#: The kinds of ``ProxySettings`` and ``ProxyCertificate`` in the stream of assignments. A certificate's ID there
+#: is its name.
 SETTINGS_KIND: Final = "proxy"
 CERTIFICATE_KIND: Final = "certificate"
-#: In a host's report of draining tasks, these follow the id of one for whose replacement its proxy holds requests,
-#: and holds so many that it will soon refuse more.
+#: In a host's report of draining tasks, this follows the ID of a task for whose replacement the host's proxy holds
+#: requests.
 AWAITED_MARK: Final = "!"
+#: Takes the place of ``AWAITED_MARK`` if the proxy holds so many requests that it will soon refuse more.
 URGENT_MARK: Final = "!!"
 
 
 class ProxySettings(Object, frozen=True):
-    """A host that is sent these runs the proxy. ``acme_thumbprint`` is that of the ACME account's key, with which
-    the proxy answers challenges; empty without an account. ``passwords`` has the hash of each user's password, for
-    the id of each secret that protects a domain."""
+    """The settings of a host's HTTPS proxy. A host runs the proxy only if the leader sends it these settings."""
 
     trusted_proxies: tuple[str, ...] = ()
     access_log: bool = False
+    #: The thumbprint of the ACME account's key, with which the proxy answers challenges; empty without an account.
     acme_thumbprint: str = ""
+    #: For the ID of each secret that protects a domain: the hash of each user's password.
     passwords: dict[str, dict[str, str]] = {}
 
     def __repr__(self) -> str:

@@ -4,7 +4,9 @@ from pyswarm.common.types.base import Object
 
 
 class TaskMove(Object, frozen=True, omit_defaults=False):
-    """The task of a slot is replaced by one on another node. ``source`` and ``target`` are hostnames."""
+    """One step of a rebalancing, in which the task of a slot is replaced by a task on another node. ``source`` and
+    ``target`` are hostnames.
+    """
 
     service_id: str
     slot: int

@@ -6,7 +6,9 @@ from pyswarm.common.types.base import Object
 
 
 class LostNode(Object, frozen=True):
-    """A node that is not ready, or that was removed while slots had data on it."""
+    """A node whose volumes may need to be recovered: it is not ready, or was removed while slots had data on
+    it.
+    """
 
     id: str
     hostname: str = ""
@@ -14,25 +16,30 @@ class LostNode(Object, frozen=True):
 
 
 class PlannedRestore(Object, frozen=True):
-    """A lost volume, called ``HOST/NAME``, with the backup and the node to restore it from and on; or else the
-    ``problem``. ``operation_id`` is set once the restore has begun."""
+    """The plan for one lost volume: the backup to restore and the node to restore it on, or else the ``problem``
+    that prevents a restore.
+    """
 
     volume_id: str
+    #: ``HOST/NAME`` of the lost volume.
     name: str
     backup_id: str = ""
     backup_at: datetime | None = None
     node_id: str = ""
     hostname: str = ""
     problem: str = ""
+    #: Set once the restore has begun.
     operation_id: str = ""
-    #: A task writes it together with a volume whose copy is of another moment.
+    #: Whether a task writes this volume together with another volume whose copy is of another moment.
     is_mixed: bool = False
     #: The time of its copy with ``--consistent``, if that chooses other copies.
     consistent_at: datetime | None = None
 
 
 class RecoveryPlan(Object, frozen=True):
-    """What a recovery does, or has begun."""
+    """The plan for restoring the volumes of lost nodes from their backups, including the restores that have
+    begun.
+    """
 
     nodes: tuple[LostNode, ...] = ()
     volumes: tuple[PlannedRestore, ...] = ()

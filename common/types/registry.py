@@ -7,8 +7,9 @@ from pyswarm.common.types.service import RegistryAuth
 
 
 class RegistryLogin(Object, frozen=True):
-    """``registry`` is the host in the names of its images, or ``docker.io``. Clients never get ``auth``."""
+    """The swarm's stored login to one registry. Clients never get ``auth``."""
 
+    #: The host in the names of the registry's images, or ``docker.io``.
     registry: str
     username: str = ""
     auth: RegistryAuth = RegistryAuth()

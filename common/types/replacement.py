@@ -19,41 +19,50 @@ KEPT_DIRECTORY = ".pyswarm-kept"
 
 
 class Swap(Object, frozen=True):
-    """Volume ``name`` gets the data of volume ``incoming``, and its own becomes volume ``kept``. The last two are
-    the same if replaced data is brought back."""
+    """The order for a node to replace a volume's data: volume ``name`` gets the data of volume ``incoming``, and
+    its former data becomes volume ``kept``.
+
+    ``incoming`` and ``kept`` are the same if data that was replaced earlier is brought back.
+    """
 
     name: str = ""
     incoming: str = ""
     kept: str = ""
+    #: Whether the volume has a size, and so its own file system.
     is_sized: bool = False
     labels: dict[str, str] = {}
     kept_labels: dict[str, str] = {}
-    #: That of the directory with the new data, by which a repeated job sees where that is; 0 until it is known.
+    #: The inode of the directory with the new data, by which a retried job sees where that data is now; 0 until it
+    #: is known.
     inode: Inode = 0
-    #: The volume's identity and its epoch afterwards.
+    #: The volume's identity and its epoch after the swap.
     uid: str = ""
     epoch: int = 0
-    #: Of a path behind a symbolic link: where the link has to lead. ``incoming`` and ``kept`` have no links.
+    #: For a path behind a symbolic link: where the link has to lead. ``incoming`` and ``kept`` have no links.
     real_path: str = ""
 
     @property
     def location(self) -> str:
-        """The name under which the data is replaced."""
+        """Where the data is replaced: at the target of the path's symbolic link if it has one, or else under
+        ``name``.
+        """
         return self.real_path or self.name
 
     @property
     def exchanges_entries(self) -> bool:
-        """Whether the volume is a mount point, which keeps its replaced data inside itself."""
+        """Whether the volume is a mount point. That cannot be renamed, so the swap exchanges its entries, and
+        keeps the replaced data inside it.
+        """
         return posixpath.dirname(self.kept) == posixpath.join(self.location, KEPT_DIRECTORY)
 
     @property
     def is_staged(self) -> bool:
-        """Whether the new data was restored for this swap, and so may be deleted if that fails."""
+        """Whether the new data was restored just for this swap, and so may be deleted if the swap fails."""
         return self.incoming != self.kept
 
 
 class FormerData(enum.Enum):
-    """What a node has found in the volume that it swapped."""
+    """The state in which a node has found a volume's former data when it replaced that data."""
 
     INTACT = "intact"
     DAMAGED = "damaged"
@@ -61,5 +70,7 @@ class FormerData(enum.Enum):
 
 
 def kept_stem(path: str, *, is_mount_point: bool) -> str:
-    """Returns the path that, with a suffix, names the replaced or outdated data of a path."""
+    """Returns the path to which a suffix is added to name the replaced or outdated data of ``path``. For a mount
+    point, the result lies inside ``KEPT_DIRECTORY``.
+    """
     return posixpath.join(path, KEPT_DIRECTORY, posixpath.basename(path)) if is_mount_point else path

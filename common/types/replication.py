@@ -14,37 +14,41 @@ Epoch = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 
 class Replication(Object, frozen=True):
-    """The state of a volume's copies."""
+    """The stored state of a volume's copies on other nodes: its epoch, and its standby."""
 
     #: Grows whenever a copy on another node becomes the volume. Of two copies, the higher epoch is the newer one.
     epoch: int = 0
-    #: The node with the standby; empty until the first copy is complete.
+    #: The node with the asynchronous standby; empty until the first copy is complete.
     standby_node_id: str = ""
     #: The standby has all that was written before this time, by the leader's clock.
     copied_at: datetime | None = None
     #: Whether the standby is older than it should be.
     is_late: bool = False
-    #: Why the last round has failed, or why none can be done.
+    #: Why the last round of replication has failed, or why no round is possible.
     error: str = ""
     #: A node that has the volume with a higher epoch, as after a restore of the swarm. No task runs meanwhile.
     newer_node_id: str = ""
-    #: ``HOST/NAME`` of the volume in which a former host last kept its unsent writes.
+    #: ``HOST/NAME`` of the volume in which a former host last kept its unsent writes, which the standby did not
+    #: get before a failover.
     unsent: str = ""
-    #: The nodes on which a restore of the next epoch has begun. What they have of it is incomplete.
+    #: The nodes on which a restore of the next epoch has begun. Their copies of that epoch are incomplete.
     restore_node_ids: Annotated[tuple[str, ...], Since(4)] = ()
-    #: None unless the volume has or had a synchronous standby, which uses none of the fields about a standby.
+    #: None unless the volume has or had a synchronous standby. Such a standby does not use the fields above that
+    #: describe a standby.
     synchronous: Annotated[Synchronous | None, Since(4)] = None
-    #: None while the volume is an ordinary one on its host.
+    #: What users are told about the synchronous standby; None while the volume is an ordinary one on its host.
     sync_status: Annotated[SyncStatus | None, Since(4)] = None
 
     @property
     def any_standby_id(self) -> str:
-        """The node with a standby of either kind; empty without one."""
+        """The ID of the node with the volume's asynchronous or synchronous standby; empty without a standby."""
         return self.standby_node_id or (self.synchronous.roles.standby_id if self.synchronous is not None else "")
 
 
 class ReplicaOrder(Object, frozen=True):
-    """The volume that a job is about, as the swarm knows it."""
+    """Describes a volume, as the swarm knows it, to a node that runs a job on a copy of it, such as sending or
+    receiving a standby.
+    """
 
     uid: str = ""
     name: str = ""
@@ -55,52 +59,55 @@ class ReplicaOrder(Object, frozen=True):
     target_id: str = ""
     #: When the round of a standby began, by the leader's clock.
     began_at_s: int = 0
-    #: For volumes that are copied at one moment: the id of their round, and the uids of all of them.
+    #: For volumes that are copied at one moment: the ID of their common round.
     set_id: str = ""
+    #: The ``uid`` of every volume in that round.
     set_uids: tuple[str, ...] = ()
 
 
 class Replica(Object, frozen=True):
-    """What a node has of a volume: one that tasks can mount (``is_live``), or a received copy."""
+    """A node's report of its copy of a volume: either the live volume, or a copy that it has received."""
 
     uid: str = ""
     name: str = ""
     epoch: Epoch = 0
+    #: Whether tasks can mount the copy.
     is_live: bool = False
-    #: Whether it is mounted, with the directory that tasks get.
+    #: Whether the copy is mounted, and has the directory that tasks get.
     is_intact: bool = False
-    #: Promoted, but not mounted by any task since.
+    #: Whether the copy was promoted, but no task has mounted it since.
     is_unused: bool = False
-    #: The nodes for whose next round it keeps a snapshot.
+    #: The nodes for whose next round of replication this node keeps a snapshot.
     target_ids: tuple[str, ...] = ()
     #: ``began_at_s`` of the round that made the copy, or 0.
     copied_at_s: Annotated[int, msgspec.Meta(ge=0, lt=2**33)] = 0
-    #: Known only by the label that a restore has given it.
+    #: Whether the copy is known only by the label that a restore has given it.
     is_restored: bool = False
 
 
 class StandbyStatus(Object, frozen=True):
-    """A volume's standby as users see it. It has no age until its first copy is complete. Not stored."""
+    """The state of a volume's standby as users see it. Not stored."""
 
     is_wanted: bool = False
     hostname: str = ""
+    #: None until the first copy is complete, and for a synchronous standby.
     age_s: int | None = None
     epoch: int = 0
     warnings: tuple[str, ...] = ()
-    #: Only a synchronous standby has one, the value of a ``Condition``, and it has no age.
+    #: For a synchronous standby, the value of a ``Condition``; otherwise empty.
     state: str = ""
     #: What a resynchronization has yet to send.
     out_of_sync_bytes: int = 0
 
 
 class FailoverVolume(Object, frozen=True):
-    """A volume of a failover, with the age of its copy. That is None for the copy of a later epoch, and for a
-    synchronous standby that was not recorded as behind."""
+    """One volume in the plan of a failover, with the age of the copy that takes over."""
 
     name: str = ""
+    #: None for the copy of a later epoch, and for a synchronous standby that was not recorded as behind.
     age_s: int | None = None
     is_synchronous: bool = False
-    #: The copy is known to have every acknowledged write.
+    #: Whether the copy is known to have every acknowledged write.
     is_current: bool = False
 
 
@@ -113,7 +120,8 @@ class FailoverPlan(Object, frozen=True):
     volumes: tuple[FailoverVolume, ...] = ()
     #: Why a task would have to wait on the target, such as a lack of memory.
     obstacle: str = ""
-    #: No standby is promoted: the volumes continue on the source, and ``target`` is the host that it waits for.
+    #: Whether the volumes continue on the source, so that no standby is promoted. ``target`` is then the host that
+    #: the source waits for.
     stays: bool = False
     #: Names the volume and its epoch, so that a confirmation cannot apply to a later state.
     token: str = ""

@@ -16,7 +16,7 @@ PREFER_LOCAL_LABEL = "pyswarm.mesh.prefer-local"
 
 
 class Limit(Object, frozen=True):
-    """Upper limits that the engine enforces; 0 means none."""
+    """The upper limits for a task's CPU, memory and processes, which the engine enforces; 0 means no limit."""
 
     nano_cpus: int = 0
     memory_bytes: int = 0
@@ -24,12 +24,14 @@ class Limit(Object, frozen=True):
 
 
 def _names_things(reserved: Resources) -> bool:
-    """Whether a particular resource is asked for. The first release would give any resource of its kind."""
+    """Returns whether a reservation asks for a generic resource by name. The first release would give any resource
+    of that kind.
+    """
     return any(resource.named_resource_spec is not None for resource in reserved.generic_resources)
 
 
 class ResourceRequirements(Object, frozen=True):
-    """``reservations`` decide which nodes a task fits on, ``limits`` how much it may use."""
+    """A task's resources: ``reservations`` decide which nodes it fits on, and ``limits`` how much it may use."""
 
     limits: Limit = Limit()
     reservations: Annotated[Resources, Since(2, when=_names_things)] = Resources()
@@ -39,7 +41,9 @@ class ResourceRequirements(Object, frozen=True):
 
 
 class RestartPolicy(Object, frozen=True):
-    """When an ended task is replaced: ``none``, ``on-failure`` or ``any``; None means the default."""
+    """Says when a task that has ended is replaced. ``condition`` is ``none``, ``on-failure`` or ``any``. None in
+    the other fields means the default.
+    """
 
     condition: str = "any"
     delay_ns: int | None = None
@@ -68,7 +72,9 @@ class SpreadOver(Object, frozen=True):
 
 
 class PlacementPreference(Object, frozen=True):
-    """One level of the tree over which tasks are spread."""
+    """A preference for spreading a service's tasks evenly over the values of a label. Several preferences are the
+    levels of a tree.
+    """
 
     spread: SpreadOver | None = None
 
@@ -83,21 +89,25 @@ class Placement(Object, frozen=True):
 
 
 class NetworkAttachmentSpec(Object, frozen=True):
-    """A user's own container on a network of the cluster: others find it there by ``names``, and it asks
-    ``nameservers`` for names that are not the cluster's. The first name is the one given to the engine, empty if
-    the engine chose it; the others are aliases. See ``Task.own_names``."""
+    """Describes a user's standalone container on a network of the cluster."""
 
+    #: The names by which other containers find it. The first is the name that was given to the engine, and is
+    #: empty if the engine chose one. The others are aliases. See ``Task.own_names``.
     names: tuple[str, ...] = ()
+    #: The servers that the container asks for names outside the cluster.
     nameservers: tuple[str, ...] = ()
 
 
 class TaskSpec(Object, frozen=True):
-    """What the tasks of a service are like. Tasks are only replaced when their spec changes."""
+    """The template for the tasks of a service. An update replaces the tasks when this part of the service's spec
+    changes.
+    """
 
     container_spec: ContainerSpec = ContainerSpec()
     resources: ResourceRequirements = ResourceRequirements()
     restart_policy: RestartPolicy = RestartPolicy()
     networks: tuple[NetworkAttachmentConfig, ...] = ()
+    #: A counter that is raised to replace the tasks although nothing else has changed.
     force_update: int = 0
     runtime: str = ""
     placement: Placement = Placement()
@@ -108,23 +118,25 @@ class TaskSpec(Object, frozen=True):
 
     @property
     def stop_grace_s(self) -> float:
-        """How many seconds its container may take to end by itself: 10 unless set."""
+        """How many seconds a container may take to end after its stop signal, before it is killed: 10 unless
+        set.
+        """
         given = self.container_spec.stop_grace_period_ns
         return (10 * SECOND_NS if given is None else given) / SECOND_NS
 
 
 class ReplicatedMode(Object, frozen=True):
-    """A number of tasks, spread over the nodes. None means 1."""
+    """The mode of a service that runs a fixed number of tasks, spread over the nodes. None means 1."""
 
     replicas: int | None = None
 
 
 class GlobalService(Object, frozen=True):
-    """One task on each suitable node."""
+    """The mode of a service that runs one task on each suitable node."""
 
 
 class ReplicatedJob(Object, frozen=True):
-    """Tasks that end: ``total_completions`` in total, ``max_concurrent`` at once.
+    """The mode of a job that runs ``total_completions`` tasks to their end, at most ``max_concurrent`` at once.
 
     None means 1 for ``max_concurrent``, and the value of ``max_concurrent`` for ``total_completions``.
     """
@@ -134,21 +146,25 @@ class ReplicatedJob(Object, frozen=True):
 
 
 class GlobalJob(Object, frozen=True):
-    """One task that ends on each suitable node."""
+    """The mode of a job that runs one task to its end on each suitable node."""
 
 
 class ServiceMode(Object, frozen=True):
-    """Exactly one of its fields is set."""
+    """Says whether a service is replicated or global, and whether it is a job. Exactly one of the fields is
+    set.
+    """
 
     replicated: ReplicatedMode | None = None
-    #: ``global`` is a keyword of Python.
+    #: Docker's ``Global``, which is a keyword in Python.
     everywhere: GlobalService | None = msgspec.field(default=None, name="Global")
     replicated_job: ReplicatedJob | None = None
     global_job: GlobalJob | None = None
 
     @property
     def kind(self) -> str:
-        """``replicated`` (also when nothing is set), ``global``, ``replicated-job`` or ``global-job``."""
+        """The mode's name: ``replicated`` (also when no field is set), ``global``, ``replicated-job`` or
+        ``global-job``.
+        """
         if self.everywhere is not None:
             return "global"
         if self.replicated_job is not None:
@@ -157,7 +173,7 @@ class ServiceMode(Object, frozen=True):
 
     @property
     def is_job(self) -> bool:
-        """Whether its tasks are supposed to end."""
+        """Whether the service is a job, whose tasks are supposed to end."""
         return self.replicated_job is not None or self.global_job is not None
 
     @property
@@ -167,13 +183,17 @@ class ServiceMode(Object, frozen=True):
 
 
 class UpdateConfig(Object, frozen=True):
-    """How tasks are replaced: ``parallelism`` at once (0 = all), ``delay`` between, ``order`` within a slot."""
+    """The settings for a rolling update or a rollback of a service."""
 
+    #: How many tasks are replaced at once; 0 means all.
     parallelism: int = 1
     delay_ns: int = 0
     failure_action: str = "pause"
+    #: For how long each new task is watched for a failure.
     monitor_ns: int = 5 * SECOND_NS
     max_failure_ratio: float = 0.0
+    #: Whether a slot's old task is stopped before the new task starts (``stop-first``), or after
+    #: (``start-first``).
     order: str = "stop-first"
 
 
@@ -200,7 +220,7 @@ class EndpointSpec(Object, frozen=True):
 
 
 class VirtualIP(Object, frozen=True):
-    """A service's own address on one of its networks; ``addr`` carries its mask."""
+    """A service's virtual IP on one of its networks; ``addr`` carries its mask."""
 
     network_id: str = ""
     addr: str = ""
@@ -211,16 +231,16 @@ class Endpoint(Object, frozen=True):
 
     ports: tuple[PortConfig, ...] = ()
     virtual_ips: tuple[VirtualIP, ...] = ()
-    #: The network on which its ingress ports and its domains reach the tasks; empty without either.
+    #: The network on which the service's ingress ports and domains reach the tasks; empty if it has neither.
     mesh_network_id: str = ""
-    #: What the proxy routes to it, from the labels that ``common.domains.labels`` reads.
+    #: The domains that the proxy routes to the service, from the labels that ``common.domains.labels`` reads.
     domains: Annotated[tuple[Domain, ...], Since(3)] = ()
     #: The port on which new tasks serve HTTP; 0 means the image's.
     domain_port: Annotated[int, Since(3)] = 0
     #: The id of the secret with the user's own certificate; empty if the swarm provides one.
     domain_certificate: Annotated[str, Since(3)] = ""
     domain_options: Annotated[DomainOptions, Since(4)] = DomainOptions()
-    #: That of new tasks.
+    #: How the proxy reaches new tasks.
     domain_target: Annotated[DomainTarget, Since(4)] = DomainTarget()
     #: The networks of the clients that reach ``ports``; empty for all.
     ports_allow: Annotated[tuple[str, ...], Since(5)] = ()
@@ -232,28 +252,31 @@ class Endpoint(Object, frozen=True):
 
 
 class Dependency(Object, frozen=True):
-    """A service, by name, that must first reach ``condition``: ``started``, ``healthy`` or ``completed``."""
+    """Says that a service's tasks wait until another service, given by name, has reached ``condition``:
+    ``started``, ``healthy`` or ``completed``.
+    """
 
     service: str = ""
     condition: str = "started"
 
 
 class ServiceExtras(Object, frozen=True):
-    """Settings that Docker's services do not have. In the API's JSON they are under ``Pyswarm``."""
+    """A service's settings that Docker's services do not have. In the API's JSON they are under ``Pyswarm``."""
 
     depends_on: tuple[Dependency, ...] = ()
     #: How long an update may go without progress.
     progress_deadline_ns: int = 600 * SECOND_NS
     #: ``follow``: a slot's tasks stay on the node with its named volumes. ``free``: they may run on any node.
     volume_placement: str = "follow"
-    #: Filled in by managers, and not shown: the content that the image's name meant when the service got this
-    #: spec, by its key (``common.docker.image_content``). Empty if a registry's digest says that, or no node
-    #: had it.
+    #: The key (``common.docker.image_content``) of the content that the image's name meant when the service got
+    #: this spec. Empty if a registry's digest identifies the content, or no node had the image. Managers fill in
+    #: this field and the next two, and do not show them.
     image_key: Annotated[str, Since(2)] = ""
-    #: Likewise: the key has changed while the task template stayed, so tasks without a key have an older build.
+    #: Whether the key has changed while the task template stayed the same, so that tasks without a key have an
+    #: older build.
     image_rebuilt: Annotated[bool, Since(3)] = False
-    #: Likewise: if that content is a build of a Compose project, its CPU architecture. No other image of the name
-    #: may stand in for it then.
+    #: The image's CPU architecture, if the image is a build of a Compose project. No other image of the same name
+    #: may then stand in for it.
     build_architecture: Annotated[str, Since(5)] = ""
     #: The names of services that are about to share its volumes. Until these volumes have a node, its tasks wait
     #: for those services to be created, so that the node is chosen for all of them.
@@ -261,7 +284,7 @@ class ServiceExtras(Object, frozen=True):
 
 
 class ServiceSpec(Object, frozen=True):
-    """What the user asked for."""
+    """The definition of a service, as the user gave it."""
 
     name: str = ""
     labels: dict[str, str] = {}
@@ -298,9 +321,10 @@ class ServiceSpec(Object, frozen=True):
 
 
 class UpdateStatus(Object, frozen=True):
-    """How a rolling update is doing: ``updating``, ``paused``, ``completed``, ``rollback_started``,
-    ``rollback_paused`` or ``rollback_completed``."""
+    """The progress of a service's rolling update or rollback."""
 
+    #: ``updating``, ``paused``, ``completed``, ``rollback_started``, ``rollback_paused`` or
+    #: ``rollback_completed``.
     state: str = ""
     started_at: datetime | None = None
     completed_at: datetime | None = None
@@ -308,10 +332,11 @@ class UpdateStatus(Object, frozen=True):
 
 
 class ScheduleStatus(Object, frozen=True):
-    """The state of a job that runs only when it is due or forced. ``next_run`` is None once its schedule was
-    removed. Only while ``is_running`` does the job get tasks."""
+    """The state of a scheduled job, which runs only when it is due or forced."""
 
+    #: None once the job's schedule was removed.
     next_run: datetime | None = None
+    #: Whether a run is under way. Only then does the job get tasks.
     is_running: bool = False
 
 
@@ -334,10 +359,11 @@ class RegistryAuth(Object, frozen=True):
 
 
 class GivenAuth(Object, frozen=True):
-    """The credentials of a service. ``value`` is that of a ``RegistryAuth``; ``given_by`` is the user who gave it,
-    and empty for somebody without limits."""
+    """The registry credentials with which a service's image is pulled."""
 
+    #: The ``X-Registry-Auth`` header, as in ``RegistryAuth``.
     value: str = ""
+    #: The user who gave the credentials; empty for somebody without limits.
     given_by: Annotated[str, Since(2)] = ""
 
     def __repr__(self) -> str:
@@ -345,16 +371,15 @@ class GivenAuth(Object, frozen=True):
 
 
 class ServiceStop(Object, frozen=True):
-    """A user has stopped the service. ``grace_ns`` replaces the grace period of its tasks; 0 kills them."""
+    """Records that a user has stopped a service."""
 
     at: datetime = EPOCH
+    #: Replaces the stop grace period of the service's tasks; 0 kills them at once.
     grace_ns: int | None = None
 
 
 class Service(Object, frozen=True):
-    """A service as stored. ``spec_version`` grows with each change of the spec, including rollbacks, except for
-    changes that do not affect an update; ``spec_after`` is the last version of the service that had another
-    spec, or after which an update has run a job again."""
+    """The stored record of a service: the user's spec, and the state that the cluster keeps for it."""
 
     id: str
     version: Version = Version()
@@ -364,37 +389,41 @@ class Service(Object, frozen=True):
     previous_spec: ServiceSpec | None = None
     update_status: UpdateStatus | None = None
     endpoint: Endpoint = Endpoint()
+    #: Grows with each change of the spec, including rollbacks, except for changes that do not affect an update.
     spec_version: int = 0
     job_status: JobStatus | None = None
-    #: When all its present dependencies were first met.
+    #: When all dependencies of the present spec were first met.
     dependencies_met: datetime | None = None
-    #: The same for the previous spec.
+    #: When all dependencies of the previous spec were first met.
     previous_dependencies_met: datetime | None = None
     pull_auth: GivenAuth = GivenAuth()
     previous_pull_auth: GivenAuth = GivenAuth()
+    #: The last version of the service that had another spec, or after which an update has run a job again.
     spec_after: int = 0
     #: The sources of the mounts whose options are settings for pyswarm:
     #: ``manager/resources/volume_records/managed.py``.
     managed_volumes: Annotated[tuple[str, ...], Since(3)] = ()
-    #: While set, it has no tasks. This is not in the spec, so that stopping is no update and a rollback skips it.
+    #: While this is set, the service has no tasks. It is not in the spec, so that stopping is no update and a
+    #: rollback skips it.
     stopped: Annotated[ServiceStop | None, Since(4)] = None
-    #: Its image with the digest that ``compose pull`` found, for the next ``compose up``.
+    #: The service's image with the digest that ``compose pull`` found, for the next ``compose up``.
     pulled_image: Annotated[str, Since(4)] = ""
-    #: The paths of a host that contain its mounts and have the records of volumes.
+    #: The recorded paths that contain the service's mounts. These are paths of a host that the swarm keeps like
+    #: volumes.
     paths: Annotated[tuple[str, ...], Since(5)] = ()
 
     @property
     def schedule(self) -> ScheduleStatus | None:
-        """None unless it is a scheduled job."""
+        """The state of the service's schedule; None unless the service is a scheduled job."""
         return self.job_status.schedule if self.job_status is not None else None
 
     @property
     def has_new_build(self) -> bool:
-        """Whether its spec has another build of the image than its previous spec."""
+        """Whether the service's spec has another build of the image than its previous spec."""
         extras, before = self.spec.pyswarm, self.previous_spec
         return extras.image_rebuilt and before is not None and before.pyswarm.image_key != extras.image_key
 
     @property
     def has_vips(self) -> bool:
-        """Whether its name resolves to a virtual IP rather than to its tasks' addresses."""
+        """Whether the service's name resolves to a virtual IP rather than to the addresses of its tasks."""
         return self.spec.endpoint_spec is None or self.spec.endpoint_spec.mode != "dnsrr"

@@ -8,16 +8,19 @@ from pyswarm.common.types.base import Object
 
 
 class Severity(StrEnum):
-    """``ERROR``: something does not work as it was asked to. ``WARNING``: it works, but needs attention."""
+    """How serious a problem is. With ``ERROR``, something does not work as it was asked to. With ``WARNING``, it
+    works, but needs attention.
+    """
 
     ERROR = "error"
     WARNING = "warning"
 
 
 class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """One root cause. ``id`` stays the same while it lasts. ``kind`` and ``name`` identify what is broken.
+    """One problem that ``pyswarm status`` shows: a root cause, what it affects, and what to do about it.
 
-    Only ``cause``, ``detail`` and ``log`` may quote an application, as ``pyswarm support`` redacts just those.
+    ``id`` stays the same while the problem lasts. ``kind`` and ``name`` identify what is broken. Only ``cause``,
+    ``detail`` and ``log`` may quote an application, as ``pyswarm support`` redacts just those.
     """
 
     id: str
@@ -35,14 +38,16 @@ class Problem(Object, frozen=True, kw_only=True, omit_defaults=False):
     remedy: str
     #: What to do if the remedy is not possible. If it is set, ``commands`` do that, and cannot be undone.
     last_resort: str = ""
-    #: Quoted for a shell.
+    #: The suggested commands, quoted for a shell.
     commands: tuple[str, ...] = ()
     #: The names of the services that fail as a consequence.
     affected: tuple[str, ...] = ()
 
 
 class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """Data without a copy on another host, although nothing has failed. It counts as no problem."""
+    """A volume or path that has no copy on another host, although nothing has failed. ``status`` lists it, but not
+    as a problem.
+    """
 
     kind: Literal["volume", "path"]
     hostname: str
@@ -53,7 +58,7 @@ class Unprotected(Object, frozen=True, kw_only=True, omit_defaults=False):
 
 
 class OpenPort(Object, frozen=True, kw_only=True):
-    """The published port of a database that everybody may reach. It counts as no problem."""
+    """The published port of a database that everybody may reach. ``status`` lists it, but not as a problem."""
 
     service: str
     port: int
@@ -62,14 +67,14 @@ class OpenPort(Object, frozen=True, kw_only=True):
 
 
 class NodeCount(Object, frozen=True):
-    """How many nodes are ready."""
+    """How many of the swarm's nodes are ready."""
 
     ready: int
     total: int
 
 
 class ManagerCount(Object, frozen=True):
-    """How many managers the answering one reaches, including itself."""
+    """How many of the swarm's managers the answering manager reaches, including itself."""
 
     reachable: int
     total: int
@@ -83,14 +88,14 @@ class ServiceCount(Object, frozen=True):
 
 
 class TaskCount(Object, frozen=True):
-    """How many tasks run, without those of jobs."""
+    """How many tasks run and how many should, without the tasks of jobs."""
 
     running: int
     desired: int
 
 
 class Summary(Object, frozen=True):
-    """The swarm in numbers."""
+    """The counts of nodes, managers, services and tasks that ``pyswarm status`` shows."""
 
     nodes: NodeCount
     managers: ManagerCount
@@ -99,14 +104,16 @@ class Summary(Object, frozen=True):
 
 
 class SwarmStatus(Object, frozen=True):
-    """``healthy``: no problem is an error. ``stale``: a manager answered without the leader, from its own state.
-    ``omitted`` counts the problems beyond the limit."""
+    """The reply to ``pyswarm status``: the swarm's counts, problems and hints."""
 
+    #: Whether no problem is an error.
     healthy: bool
+    #: Whether a manager has answered from its own state, without the leader.
     stale: bool
     time: datetime
     summary: Summary
     problems: tuple[Problem, ...]
+    #: How many problems were left out because the list has a limit.
     omitted: int
     unprotected: tuple[Unprotected, ...] = ()
     #: What the loss of any one host that is up would mean. Empty while that is not known.

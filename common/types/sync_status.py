@@ -1,4 +1,4 @@
-"""What users are told about a synchronous standby. It decides nothing about the volume's data."""
+"""What users are told about a synchronous standby. No decision about the volume's data is based on it."""
 
 import enum
 from datetime import datetime
@@ -15,12 +15,14 @@ class Condition(enum.Enum):
     CURRENT = "current"
     FAILING_OVER = "failing-over"
 
-    # The primary continues alone.
+    # In these three, the primary continues alone: no node can have the standby, the standby is down or not
+    # connected, or the standby's host reports an error.
     NO_HOST = "no-host"
     DEGRADED = "degraded"
     STANDBY_ERROR = "standby-error"
 
-    # Nothing is written.
+    # In the rest, the volume is out of order, or its primary is lost.
+    #: The primary's host reports an error.
     PRIMARY_ERROR = "primary-error"
     #: The primary is lost, and the standby is current, but the group cannot run there.
     BLOCKED = "blocked"
@@ -34,7 +36,9 @@ class Condition(enum.Enum):
 
 
 class SyncStatus(Object, frozen=True):
-    """It is stored, so that every manager can explain the volume."""
+    """The condition of a volume's synchronous standby, with details for users. It is stored, so that every manager
+    can explain the volume's state.
+    """
 
     condition: Condition = Condition.PENDING
     #: When that condition began.
@@ -43,5 +47,5 @@ class SyncStatus(Object, frozen=True):
     detail: str = ""
     #: What a resynchronization has yet to send. It is stored at most every few seconds.
     out_of_sync_bytes: int = 0
-    #: Of the file system, as its host has last reported it.
+    #: The size of the volume's file system, as its host has last reported it.
     size_bytes: int = 0

@@ -16,9 +16,11 @@ Count = Annotated[int, msgspec.Meta(ge=0, lt=2**62)]
 
 
 class Stage(enum.Enum):
-    """How the two hosts of a volume relate."""
+    """Whether a volume is an ordinary volume, runs alone on its primary, or is paired with a synchronous
+    standby.
+    """
 
-    #: An ordinary volume. The record stays, so that a former standby that returns can be told.
+    #: The volume is an ordinary one. The record stays, so that a former standby that returns can be told so.
     OFF = ""
     #: The primary's disk is the volume, whatever state DRBD gives it. Neither host connects.
     ALONE = "alone"
@@ -27,7 +29,9 @@ class Stage(enum.Enum):
 
 
 class Roles(Object, frozen=True):
-    """Which host is what. A host saves them before it acts on them, and never goes back to earlier ones."""
+    """Says which node is the primary and which the standby of a synchronous volume. A host saves the roles before
+    it acts on them, and never goes back to earlier roles.
+    """
 
     #: Rises with every change of the other fields.
     generation: Count = 0
@@ -35,17 +39,20 @@ class Roles(Object, frozen=True):
     #: The number of the DRBD resource, which gives its device and its port.
     resource: Count = 0
     primary_id: str = ""
-    #: Empty while no node can have it.
+    #: Empty while no node can have the standby.
     standby_id: str = ""
     #: A standby whose metadata was created before this generation starts again, and is sent everything.
     full_sync_generation: Count = 0
-    #: Copies from before this generation may have writes that a user has given up, except that of ``chosen_id``.
+    #: Copies from before this generation may have writes that a user has given up.
     diverged_generation: Count = 0
+    #: The node whose copy is the exception to ``diverged_generation``.
     chosen_id: str = ""
 
 
 class Intent(enum.Enum):
-    """The change of roles that the managers are preparing. No host may connect meanwhile."""
+    """The change of a synchronous volume's roles that the managers are preparing. No host may connect
+    meanwhile.
+    """
 
     NONE = ""
     #: The primary disconnects, to continue without this standby.
@@ -54,30 +61,36 @@ class Intent(enum.Enum):
     DEMOTE = "demote"
     #: The standby disconnects, and becomes the primary if it has every write.
     TAKE_OVER = "take-over"
-    #: The same, but a user has accepted that it may lack writes.
+    #: The standby disconnects and becomes the primary, and a user has accepted that it may lack writes.
     FORCE = "force"
 
 
 class Synchronous(Object, frozen=True):
-    """The stored record. Only ``manager.volume_data.roles.decisions`` makes new ones."""
+    """The managers' stored record of a volume's synchronous standby: the roles, and whether the standby has every
+    write. Only ``manager.volume_data.roles.decisions`` makes new records.
+    """
 
     roles: Roles = Roles()
     #: Rises with every granted request, new intent and new roles. A report counts only for the counter it names.
     counter: Count = 0
-    #: The primary has seen both disks up to date, and no request was granted since.
+    #: Whether the standby has every write: the primary has seen both disks up to date, and no ``FenceRequest`` was
+    #: granted since.
     is_current: bool = False
     intent: Intent = Intent.NONE
-    #: The record is from a backup of the swarm, and the hosts have not confirmed it. Nothing is granted.
+    #: Whether the record is from a backup of the swarm, and the hosts have not confirmed it. No request is granted
+    #: meanwhile.
     is_restored: bool = False
     #: The node that a running move needs as the standby.
     move_target_id: str = ""
-    #: When ``is_current`` last ended, by the leader's clock; None unless the standby still has that copy. Only
-    #: for users.
+    #: When ``is_current`` last ended, by the leader's clock; None unless the standby still has the copy of that
+    #: time. It is only shown to users.
     outdated_at: datetime | None = None
 
 
 class SyncOrder(Object, frozen=True):
-    """What a node is told about a volume: as its primary, its standby, or because it has reported a copy."""
+    """What the leader tells a node about a synchronous volume, because the node is its primary or its standby, or
+    has reported a copy of it.
+    """
 
     uid: str = ""
     name: str = ""
@@ -91,7 +104,7 @@ class SyncOrder(Object, frozen=True):
 
 
 class Role(enum.Enum):
-    """DRBD's role of a resource on a host."""
+    """The role that DRBD gives a resource on one host."""
 
     #: The resource is not configured in the kernel.
     DOWN = ""
@@ -100,7 +113,7 @@ class Role(enum.Enum):
 
 
 class DrbdConnection(enum.Enum):
-    """DRBD's connection states, as far as they differ for the protocol."""
+    """The state of DRBD's connection to the other host, reduced to the differences that matter for failover."""
 
     #: Only StandAlone, or no connection configured: DRBD does not connect by itself.
     STANDALONE = ""
@@ -111,7 +124,7 @@ class DrbdConnection(enum.Enum):
 
 
 class DrbdDisk(enum.Enum):
-    """DRBD's disk states."""
+    """The state that DRBD gives the disk of one host."""
 
     #: DUnknown, a resource that is down, and the passing states Attaching, Negotiating, Failed and Detaching.
     UNKNOWN = ""
@@ -123,10 +136,13 @@ class DrbdDisk(enum.Enum):
 
 
 class DrbdCopy(Object, frozen=True):
-    """What a host has of a volume. DRBD's fields are from one reading."""
+    """The state of a host's copy of a synchronous volume. The fields that come from DRBD are all from one
+    reading.
+    """
 
-    #: As saved on the host. They outlast the copy's data, until the volume is removed.
+    #: The roles as the host has saved them. They outlast the copy's data, until the volume is removed.
     roles: Roles = Roles()
+    #: Whether the host has the image file with the volume's data.
     has_image: bool = False
     #: The generation in which DRBD's metadata was created here; 0 without metadata.
     metadata_generation: Count = 0
@@ -134,13 +150,13 @@ class DrbdCopy(Object, frozen=True):
     connection: DrbdConnection = DrbdConnection.STANDALONE
     disk: DrbdDisk = DrbdDisk.UNKNOWN
     peer_disk: DrbdDisk = DrbdDisk.UNKNOWN
-    #: DRBD has frozen its I/O.
+    #: Whether DRBD has frozen the volume's I/O.
     is_suspended: bool = False
-    #: The file system is mounted: from DRBD's device if there is metadata, and else from the image.
+    #: Whether the file system is mounted: from DRBD's device if there is metadata, and else from the image.
     is_mounted: bool = False
-    #: A running container or a job uses the mount.
+    #: Whether a running container or a job uses the mount.
     is_in_use: bool = False
-    #: Of the file system where it is mounted, and else of the image.
+    #: The size of the file system if it is mounted, and else the size of the image.
     size_bytes: Count = 0
     #: What a resynchronization has yet to send.
     out_of_sync_bytes: Count = 0
@@ -149,7 +165,9 @@ class DrbdCopy(Object, frozen=True):
 
 
 class SyncReport(Object, frozen=True):
-    """A host's copy, read after it got the order with this ``counter``, and between two steps."""
+    """A host's report to the leader of its copy of a synchronous volume. The copy was read after the host got the
+    order with this ``counter``, and between two steps.
+    """
 
     uid: str = ""
     name: str = ""
@@ -159,27 +177,29 @@ class SyncReport(Object, frozen=True):
 
 
 class FenceRequest(Object, frozen=True):
-    """Asks the managers to record that the standby may lack writes. They take the node from its certificate."""
+    """A host's request that the managers record that a volume's standby may lack writes. The managers take the
+    requesting node from its certificate.
+    """
 
     uid: str = ""
-    #: From the agent, before it connects. Otherwise it is from DRBD's fence-peer handler.
+    #: Whether the agent asks, before it connects. Otherwise DRBD's fence-peer handler asks.
     is_for_connect: bool = False
-    #: Of the roles that the host has saved. Needed only to connect.
+    #: The generation of the roles that the host has saved. It is needed only to connect.
     generation: Count = 0
 
 
 class FenceVerdict(enum.Enum):
-    """The answer to a ``FenceRequest``."""
+    """The managers' decision on a ``FenceRequest``: whether the host may go on."""
 
     #: Ask again, as after any error.
     RETRY = ""
-    #: It is committed. The handler exits with 4, or the agent connects.
+    #: The record is committed. The handler exits with 4, or the agent connects.
     GRANTED = "granted"
     #: Another host is the primary. The handler exits with 1, which leaves I/O frozen.
     REFUSED = "refused"
 
 
 class FenceAnswer(Object, frozen=True):
-    """The reply to a ``FenceRequest``."""
+    """The reply to a ``FenceRequest``, which carries the managers' verdict."""
 
     verdict: FenceVerdict = FenceVerdict.RETRY

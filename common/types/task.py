@@ -13,7 +13,7 @@ from pyswarm.common.types.volume import TaskVolume
 
 
 class TaskState(StrEnum):
-    """States in the order a task passes them; an observed state never goes back."""
+    """The states of a task, in the order in which it passes them. An observed state never goes back."""
 
     NEW = "new"
     PENDING = "pending"
@@ -60,28 +60,30 @@ class ContainerStatus(Object, frozen=True):
     name: str = ""
 
     def is_called(self, ref: str) -> bool:
-        """Whether ``ref`` is the name that was reported, or at least the short form of the id."""
+        """Returns whether ``ref`` names the container: by its reported name, or by at least the first 12
+        characters of its ID.
+        """
         return bool(ref) and (
             ref == self.name or (len(ref) >= SHORT_ID_CHARS and self.container_id.startswith(ref))
         )
 
 
 class ContainerTraits(Object, frozen=True):
-    """What a container has from its image, which only its node knows."""
+    """The properties that a task's container has from its image, which only its node knows."""
 
-    #: It exposes a port, and has a health check.
+    #: Whether the container exposes a port and has a health check.
     has_checked_port: bool = False
-    #: It has a volume that the spec does not name, and that is not declared to be a cache.
+    #: Whether the container has a volume that the spec does not name, and that is not declared to be a cache.
     has_image_volume: bool = False
 
 
 class TaskStatus(Object, frozen=True):
-    """The last observed status. ``message`` is for people; ``err`` is why the task waits or failed."""
+    """The last observed status of a task. ``message`` is for people; ``err`` is why the task waits or failed."""
 
     # These begin a message. Unlike new fields, they are stored by managers of every release and shown by Docker's
     # clients.
     PAUSED: ClassVar[str] = "paused"
-    #: Of a user's own container, which keeps its address while it is stopped.
+    #: For a user's standalone container, which keeps its address while it is stopped.
     STOPPED: ClassVar[str] = "stopped"
     INTERRUPTED: ClassVar[str] = "interrupted: "
 
@@ -96,7 +98,8 @@ class TaskStatus(Object, frozen=True):
     #: None means that this has not happened, or was not reported.
     running_since: datetime | None = None
     ended_at: datetime | None = None
-    #: Its container ran and was then found unhealthy. This is final: it gets no more traffic, and has to end.
+    #: Whether the container ran and was then found unhealthy. This is final: it gets no more traffic, and has to
+    #: end.
     unhealthy: bool = False
     #: The only TCP port that its image exposes, or else 80. Reported only if the task's ``domain_port`` is 0.
     image_port: Annotated[int, Since(3)] = 0
@@ -131,7 +134,7 @@ class TaskStatus(Object, frozen=True):
 
 
 class TaskNetwork(Object, frozen=True):
-    """An address of a task: ``addr`` carries its mask (``10.0.1.3/24``)."""
+    """A task's addresses on one network. ``addr`` carries its mask (``10.0.1.3/24``)."""
 
     network_id: str
     addr: str = ""
@@ -143,18 +146,20 @@ ENGINE_NETWORKS = ("host", "none", "bridge")
 
 
 class TaskEvent(Object, frozen=True):
-    """A decision about a task. ``event`` is made, placed, held, released or stopped; ``why`` and ``detail`` are
-    for people; ``spec_version`` is the service's at that time."""
+    """An entry of a task's history, which records one decision of the leader about the task."""
 
     at: datetime = EPOCH
+    #: ``made``, ``placed``, ``held``, ``released`` or ``stopped``.
     event: str = ""
+    #: The reason and its details, for people.
     why: str = ""
     detail: str = ""
+    #: The service's ``spec_version`` at that time.
     spec_version: int = 0
 
 
 class Task(Object, frozen=True):
-    """A task as stored. ``reason`` says why it was created; ``stop_reason`` why it was told to end."""
+    """The stored record of a task, which is one attempt to run one container of a service."""
 
     id: str
     version: Version = Version()
@@ -163,6 +168,7 @@ class Task(Object, frozen=True):
     service_id: str = ""
     service_name: str = ""
     service_labels: dict[str, str] = {}
+    #: The number of the replica that the task fills, from 1; 0 for the task of a global service.
     slot: int = 0
     node_id: str = ""
     spec: TaskSpec = TaskSpec()
@@ -173,7 +179,9 @@ class Task(Object, frozen=True):
     ports: tuple[PortConfig, ...] = ()
     #: The network on which the routing mesh reached its service when the task was created, if any.
     mesh_network_id: str = ""
+    #: Why the task was created.
     reason: str = ""
+    #: Why the task was told to end.
     stop_reason: str = ""
     #: The service's ``spec_version`` when the task was created.
     spec_version: int = 0
@@ -195,7 +203,7 @@ class Task(Object, frozen=True):
     build_architecture: Annotated[str, Since(5)] = ""
     #: In a stop-first update: the id of the slot's running task, which is stopped once this one is prepared.
     replaces: Annotated[str, Since(3)] = ""
-    #: Those of its volumes that have a ``uid``, as they were when the task was placed.
+    #: The task's volumes that have a ``uid``, as they were when the task was placed.
     volumes: Annotated[tuple[TaskVolume, ...], Since(3)] = ()
     #: The port on which it serves its service's domains; 0 means the image's. None without domains.
     domain_port: Annotated[int | None, Since(3)] = None
@@ -204,12 +212,12 @@ class Task(Object, frozen=True):
     stop_grace_ns: Annotated[int | None, Since(4)] = None
     #: For a sidecar, once it is placed: the ``container_name`` of the task whose network namespace it uses.
     network_container: Annotated[str, Since(4)] = ""
-    #: Its service's ``paths``.
+    #: The recorded paths that contain the task's mounts, from ``Service.paths``.
     paths: Annotated[tuple[str, ...], Since(5)] = ()
 
     @property
     def network_task_id(self) -> str:
-        """The id of the task that ``network_container`` names."""
+        """For a sidecar, the ID of the task whose network namespace it uses; otherwise empty."""
         return self.network_container.rpartition(".")[2]
 
     @property
@@ -219,7 +227,7 @@ class Task(Object, frozen=True):
 
     @property
     def is_successor(self) -> bool:
-        """Whether the task is held in order to take over from the one that it ``replaces``."""
+        """Whether the task is kept ready to take over from the running task that it ``replaces``."""
         return bool(self.replaces) and self.desired_state is TaskState.READY and not self.status.state.ended
 
     @property
@@ -246,7 +254,7 @@ class Task(Object, frozen=True):
 
     @property
     def waits_for_address(self) -> bool:
-        """Whether one of its networks had no free address for it."""
+        """Whether the task is pending because one of its networks had no free address for it."""
         return self.status.state is TaskState.PENDING and len(self.networks) < len(self.network_ids)
 
     @property
@@ -262,16 +270,18 @@ class Task(Object, frozen=True):
 
     @property
     def number(self) -> int | None:
-        """The number of its slot as users see it, from 0 for jobs as with Docker; None for a global service's
-        task."""
+        """The number of the task's slot as users see it, which is from 0 for jobs, as with Docker; None for a
+        global service's task.
+        """
         if not self.slot:
             return None
         return self.slot if self.job_iteration is None else self.slot - 1
 
     @property
     def slot_name(self) -> str:
-        """What follows the service's name in the task's: ``number``, or the node's id for a global service's
-        task."""
+        """The part of the task's name that follows the service's name: ``number``, or the node's ID for a global
+        service's task.
+        """
         return self.node_id if self.number is None else str(self.number)
 
     @property
@@ -281,22 +291,25 @@ class Task(Object, frozen=True):
 
     @property
     def stop_grace_s(self) -> float:
-        """How many seconds its container may take to end by itself."""
+        """How many seconds the task's container may take to end after its stop signal, before it is killed."""
         return self.spec.stop_grace_s if self.stop_grace_ns is None else self.stop_grace_ns / SECOND_NS
 
     @property
     def drain_timeout_s(self) -> float:
-        """How long its stop signal may wait for the proxies' requests in flight. Those of an unhealthy task are
-        unlikely to end."""
+        """How long the task's stop signal may wait for the proxies' requests in flight. It is 0 without domains,
+        and for an unhealthy task, whose requests are unlikely to end.
+        """
         return 0.0 if self.domain_port is None or self.status.unhealthy else self.stop_grace_s
 
     @property
     def stop_timeout_s(self) -> float:
-        """How long it may take to end once it is told to."""
+        """How long the task may take to end once it is told to: the time for draining requests plus the grace
+        period.
+        """
         return self.drain_timeout_s + self.stop_grace_s
 
     def port_of(self, domain: Domain) -> int:
-        """The port to which the proxy sends the requests for one domain."""
+        """Returns the task's port to which the proxy sends the requests for one domain."""
         return self.domain_target.ports.get(str(domain), self.http_port)
 
     @property
@@ -308,13 +321,16 @@ class Task(Object, frozen=True):
 
     @property
     def name(self) -> str:
-        """``web.3``, shared by the tasks that follow one another in a slot, or ``web.NODE`` for a global service.
-        For users only: code identifies slots by ``slot_key``."""
+        """The task's name, such as ``web.3``, or ``web.NODE`` for a global service. The tasks that follow one
+        another in a slot share it.
+
+        It is for users only: code identifies slots by ``slot_key``.
+        """
         if self.is_attachment:
             return next(iter(self.own_names), self.id)
         return f"{self.service_name}.{self.slot_name}"
 
     @property
     def container_name(self) -> str:
-        """``web.3.<id>``: the name that the engine has for the task's container."""
+        """The name that the engine has for the task's container: ``web.3.<id>``."""
         return f"{self.name}.{self.id}"

@@ -1,4 +1,6 @@
-"""What services and nodes use: the samples that agents take, and what the API makes of them."""
+"""The CPU, memory, disk and requests that services and nodes use: the samples that agents take, and the API's
+replies that are made from them.
+"""
 
 import operator
 from typing import Annotated, Final, Generic, TypeVar
@@ -8,9 +10,10 @@ from msgspec.structs import astuple
 
 from pyswarm.common.types.base import Object
 
-#: Samples are taken when the leader's clock is at a multiple of this. That multiple is the number of the step.
+#: The length of a step. Samples are taken when the leader's clock is at a multiple of this, and that multiple is
+#: the number of the step.
 STEP_S: Final = 15
-#: Agents and the leader keep an hour.
+#: How many steps agents and the leader keep, which is an hour.
 STEPS: Final = 240
 
 T = TypeVar("T")
@@ -20,17 +23,19 @@ _Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Used(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What was used since the previous sample, and the memory at its end. ``errors`` are requests with a status
-    of 500 or above."""
+    """What a host or a service has used in one step: the CPU time and the requests since the previous sample, and
+    the memory at the end.
+    """
 
     cpu_s: _Amount = 0
     memory_bytes: _Amount = 0
     requests: _Amount = 0
+    #: The requests with a status of 500 or above.
     errors: _Amount = 0
 
 
 class RequestCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """How the requests for a service's domains have ended."""
+    """Counts the requests for a service's domains by how they have ended."""
 
     total: _Count = 0
     #: The requests with a status of 500 or above, from a task or from the proxy.
@@ -50,16 +55,20 @@ class RequestCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """One step on one node. ``containers`` are summed by the id of their service. ``proxied`` are the requests
-    that the node's proxy has served, by the name of the service, as the proxy knows no ids."""
+    """The resource usage that one node has measured in one step of 15 seconds, for its host and for each
+    service.
+    """
 
     duration_s: Annotated[float, msgspec.Meta(ge=1, le=1e9)]
     host: Used
     disk_used_bytes: _Amount = 0
     disk_size_bytes: _Amount = 0
+    #: The usage of the containers, summed by the ID of their service.
     containers: dict[str, Used] = {}
+    #: The requests that the node's proxy has served, by the name of the service, as the proxy knows no IDs.
     proxied: dict[str, Used] = {}
-    #: Of the file system with the fewest free ones; both 0 if none has a limit.
+    #: The free and all inodes of the file system with the fewest free inodes; both 0 if no file system has a
+    #: limit.
     free_inodes: _Amount = 0
     inodes: _Amount = 0
     #: More about the requests in ``proxied``. Nodes of release 0.5 do not send it.
@@ -67,18 +76,21 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
 
 
 class SampleQuery(Object, frozen=True):
-    """Asks a node for the samples after a step. ``now_s`` is the leader's time."""
+    """Asks a node for its usage samples after the step with the number ``after_step``. ``now_s`` is the leader's
+    time.
+    """
 
     now_s: Annotated[float, msgspec.Meta(ge=0, le=1e12)]
     after_step: int
 
 
 class SamplePage(msgspec.Struct, Generic[T], frozen=True):
-    """Samples with their steps, the oldest first, and whether the node has later ones. ``now_s`` is the node's
-    time, which those of release 0.4 do not send."""
+    """A node's reply to a ``SampleQuery``: usage samples with the numbers of their steps, the oldest first."""
 
     samples: list[tuple[int, T]]
+    #: Whether the node has later samples.
     has_more: bool = False
+    #: The node's time, which nodes of release 0.4 do not send.
     now_s: _Amount | None = None
 
 
@@ -102,14 +114,16 @@ class NodeUsage(Object, frozen=True):
 
 
 class Usage(Object, frozen=True):
-    """By id. Services and nodes without a recent sample are left out."""
+    """The latest resource usage of all services and nodes, by ID. Those without a recent sample are left out."""
 
     services: dict[str, ServiceUsage]
     nodes: dict[str, NodeUsage]
 
 
 class UsageHistory(Object, frozen=True):
-    """A value for each step from ``start_s`` on, or None where there is no sample."""
+    """Resource usage over time. Each list has a value for each step from ``start_s`` on, or None where there is no
+    sample.
+    """
 
     start_s: int
     step_seconds: int

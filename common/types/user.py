@@ -13,39 +13,48 @@ MAX_USERS = 1000
 
 
 def _has_new_permissions(allowed: tuple[str, ...]) -> bool:
+    """Returns whether any of a user's permissions needs format 3."""
     return not _PERMISSIONS_OF_FORMAT_3.isdisjoint(allowed)
 
 
 class User(Object, frozen=True):
-    """``stacks`` limit what a user sees and changes; without any it is everything. ``allowed`` are the permissions
-    (``manager.access.policy``) that an operator's services may need. ``certificate`` is the fingerprint of the
-    only valid one."""
+    """A person or program that may use the API over TCP, with a role and optional limits."""
 
     name: str
     role: str = ROLES[0]
+    #: The stacks that the user sees and changes; empty means everything.
     stacks: tuple[str, ...] = ()
+    #: The permissions (``manager.access.policy``) that an operator's services may use.
     allowed: Annotated[tuple[str, ...], Since(3, when=_has_new_permissions)] = ()
+    #: The fingerprint of the user's only valid certificate.
     certificate: str = ""
     created_at: datetime = EPOCH
     expires_at: datetime = EPOCH
-    #: With ``stacks``: the sum of the sizes up to which the user may create and grow their volumes.
+    #: For a user with ``stacks``: the sum of the sizes up to which the user may create and grow volumes.
     volume_allowance_bytes: Annotated[int, Since(3)] = 10 * 1024**3
-    #: With ``stacks``: the names that the user's services may have; ``*.NAME`` stands for all below NAME.
+    #: For a user with ``stacks``: the domain names that the user's services may have; ``*.NAME`` stands for all
+    #: below NAME.
     domains: Annotated[tuple[str, ...], Since(3)] = ()
 
 
 class UserCertificate(Object, frozen=True):
-    """A new certificate, if one was asked for, and that of the authority, both PEM. ``user`` is its owner, or None
-    for that of a server."""
+    """The reply with a newly issued certificate for the API over TCP, and the certificate of its authority, both
+    in PEM.
+    """
 
+    #: The certificate's owner; None for the certificate of a server.
     user: User | None = None
+    #: Empty if no certificate was asked for.
     certificate: bytes = b""
     ca: bytes = b""
 
 
 class Access(Object, frozen=True):
-    """The users, and the authority that signs their certificates and those that managers show them. It is not the
-    nodes' authority, so that no user can pose as a node."""
+    """The users of the API over TCP, and the authority that signs their certificates and the server certificates
+    that managers show them.
+
+    This is not the nodes' authority, so that no user can pose as a node.
+    """
 
     users: tuple[User, ...] = ()
     ca_cert: bytes = b""
@@ -55,7 +64,9 @@ class Access(Object, frozen=True):
 
     @property
     def isolated_stacks(self) -> frozenset[str]:
-        """The stacks that have or had a limited operator. Other stacks share names as they do in Docker."""
+        """The stacks that have or had an operator who is limited to stacks. Other stacks share names as they do in
+        Docker.
+        """
         current = (stack for user in self.users if user.role == "operator" for stack in user.stacks)
         return frozenset((*current, *self.formerly_limited))
 

@@ -12,14 +12,15 @@ from pyswarm.common.types.synchronous import Stage, Synchronous
 
 
 class VolumeClaim(Object, frozen=True):
-    """A slot of a service that keeps data in a volume; slot 0 is a global service's task on that node.
-
-    ``first_task`` is the task for which the volume was claimed: if that one is rejected, no data was written.
+    """Records that a slot of a service keeps data in a volume, which keeps the slot's tasks on the volume's
+    node.
     """
 
     service_id: str = ""
     service_name: str = ""
+    #: 0 stands for a global service's task on that node.
     slot: int = 0
+    #: The ID of the task for which the volume was claimed. If that task is rejected, no data was written.
     first_task: str = ""
 
 
@@ -32,41 +33,48 @@ class ImageMount(Object, frozen=True):
 
 
 class VolumeSpec(Object, frozen=True):
-    """How the volume was created on its host."""
+    """The name, driver, options and labels with which a volume was created on its host."""
 
     name: str = ""
     driver: str = "local"
     options: dict[str, str] = {}
     labels: dict[str, str] = {}
+    #: Set if the volume was made for a ``VOLUME`` of an image.
     image_mount: Annotated[ImageMount | None, Since(4)] = None
 
 
 class VolumeSettings(Object, frozen=True):
-    """What pyswarm does for a volume. ``common/volumes/settings.py`` has the option for each field."""
+    """The settings that pyswarm adds to a volume: its size, its backups and its standby.
+    ``common/volumes/settings.py`` has the options that set them.
+    """
 
     #: 0 for a plain volume, which is a directory of the engine.
     size_bytes: int = 0
-    #: Of a volume with a size: ``btrfs`` or ``xfs``.
+    #: The file system of a volume with a size: ``btrfs`` or ``xfs``.
     file_system: str = "btrfs"
-    #: 0 without a schedule.
+    #: The interval of the volume's own schedule of backups; 0 without one.
     backup_every_s: int = 0
-    #: As in ``7d,4w``; empty for the default, as is ``backup_to``.
+    #: Which scheduled backups are kept, as in ``7d,4w``; empty for the default.
     backup_keep: str = ""
+    #: The store for the volume's backups; empty for the default.
     backup_to: str = ""
     #: For how long a scheduled backup may pause containers.
     backup_max_pause_s: float = 0.0
     #: The number of standby copies on other nodes: 0 or 1.
     standby: int = 0
-    #: ``volume update`` has set ``backup_every_s`` to 0, so the swarm's default schedule does not apply either.
+    #: Whether ``volume update`` has set ``backup_every_s`` to 0, so that the swarm's default schedule does not
+    #: apply either.
     backups_off: Annotated[bool, Since(4)] = False
-    #: The standby has each write before that is acknowledged.
+    #: Whether the standby gets each write before the write is acknowledged.
     is_synchronous: Annotated[bool, Since(4)] = False
-    #: Its data may be lost: no schedule backs it up, and ``node failover`` starts it empty.
+    #: Whether the data may be lost: no schedule backs it up, and ``node failover`` starts the volume empty.
     is_cache: Annotated[bool, Since(5)] = False
 
     @property
     def has_asynchronous_standby(self) -> bool:
-        """Whether a standby is kept up to date in rounds."""
+        """Whether the volume's settings ask for a standby that is updated in periodic rounds, and not with each
+        write.
+        """
         return bool(self.standby) and not self.is_synchronous
 
     @property
@@ -76,8 +84,9 @@ class VolumeSettings(Object, frozen=True):
 
 
 class RestoreState(enum.Enum):
-    """Tasks wait for a volume whose restore is ``RUNNING`` or has ``FAILED``, and are pinned to it once that is
-    ``COMPLETE``."""
+    """The state of the restore that fills a volume. Tasks wait while the restore is ``RUNNING`` or has ``FAILED``,
+    and are pinned to the volume once it is ``COMPLETE``.
+    """
 
     NONE = ""
     RUNNING = "running"
@@ -98,52 +107,60 @@ class RemovedNode(Object, frozen=True):
 
 
 class ExceededPause(Object, frozen=True):
-    """The longest pause that was too short for a default backup of a volume, and the volume's size then."""
+    """Remembers the longest pause of containers that was too short to copy a volume for a default backup, and the
+    volume's size at that time.
+    """
 
     pause_s: float = 0.0
     size_bytes: int = 0
 
 
 class Replacement(Object, frozen=True):
-    """When a volume last got other data: by ``restore --replace``, by ``adopt``, or by a recovery although a newer
-    copy existed."""
+    """Records when a volume's data was last replaced: by ``restore --replace``, by ``adopt``, or by a recovery
+    although a newer copy existed.
+    """
 
     at: datetime = EPOCH
-    #: Empty if the data came from an archive, or was adopted or brought back.
+    #: The backup that was restored; empty if the data came from an archive, or was adopted or brought back.
     backup_id: str = ""
 
 
 class OutdatedCopy(Object, frozen=True):
-    """An earlier epoch of a volume that a lost node still has under the volume's name. Only the volumes of
-    standbys record their epoch on their host, so the swarm remembers it for the others."""
+    """Records that a node still has an outdated copy of a volume under the volume's name, as after the loss of
+    that node.
+
+    Only volumes with a standby record their epoch on their host, so the swarm remembers the epoch for the other
+    volumes.
+    """
 
     node_id: str = ""
     epoch: int = 0
     #: Until when the node is known to have run. Its host may join again as another node.
     seen_at: datetime = EPOCH
-    #: Of a path: it has writes that the volume lacks. After a move, the former node's copy has none.
+    #: For a path: whether the copy has writes that the volume lacks. After a move, the former node's copy has
+    #: none.
     is_unsent: Annotated[bool, Since(6)] = False
 
 
 class RemovedVolume(Object, frozen=True):
-    """What is remembered of a removed volume, for the next one of its name."""
+    """What the swarm remembers of a removed volume, for the next volume of the same name."""
 
     uid: str = ""
     name: str = ""
     outdated: tuple[OutdatedCopy, ...] = ()
     epoch: int = 0
     claims: tuple[VolumeClaim, ...] = ()
-    #: The node that may still have it, as it was given up while that did not answer.
+    #: The node that may still have the volume, because the volume was given up while that node did not answer.
     given_up_on: str = ""
 
 
 class RemovedStandby(Object, frozen=True):
-    """A node's synchronous copy of a removed volume, until the node has deleted it."""
+    """Records that a node has a synchronous copy of a removed volume, until the node has deleted the copy."""
 
     uid: str = ""
     name: str = ""
     node_id: str = ""
-    #: The volume's last record.
+    #: The volume's last record of its synchronous standby.
     state: Synchronous = Synchronous()
 
 
@@ -151,14 +168,18 @@ class Obstacle(enum.Enum):
     """Why the swarm's default schedule cannot back up a volume."""
 
     NONE = ""
+    #: Even the longest allowed pause of its containers was too short to copy the volume.
     BUSY = "busy"
+    #: The volume is larger than ``MAX_DEFAULT_BACKUP_BYTES``.
     TOO_LARGE = "too-large"
+    #: There is no room for the backup, or for the temporary copy on the volume's own host.
     NO_ROOM = "no-room"
 
 
 class Volume(Object, frozen=True):
-    """A named volume or a path on one node, for which tasks were placed. As its data does not move, its tasks stay
-    with it."""
+    """The stored record of a named volume, or of a path of a host, on one node. The tasks that keep data in the
+    volume stay on that node.
+    """
 
     id: str
     version: Version = Version()
@@ -166,48 +187,62 @@ class Volume(Object, frozen=True):
     updated_at: datetime = EPOCH
     spec: VolumeSpec = VolumeSpec()
     node_id: str = ""
+    #: The slots that keep data in the volume.
     claims: tuple[VolumeClaim, ...] = ()
     #: Set once the node was removed. The slots keep waiting, as its host may join again with the data.
     removed_node: Annotated[RemovedNode | None, Since(3)] = None
-    #: Stays the same when the volume gets to another node, unlike ``id``. Backups and standbys refer to it.
+    #: The volume's identity, which stays the same when the volume gets to another node, unlike ``id``. Backups and
+    #: standbys refer to it.
     uid: Annotated[str, Since(3)] = ""
     settings: Annotated[VolumeSettings, Since(3)] = VolumeSettings()
-    #: The volume is known to exist on its node. If it is missing there, it was lost and is not made again.
+    #: Whether the volume is known to have been created on its node. If it is missing there later, it was lost, and
+    #: is not simply made again.
     has_data: Annotated[bool, Since(3)] = False
     restore: Annotated[RestoreState, Since(3)] = RestoreState.NONE
     replication: Annotated[Replication, Since(3)] = Replication()
-    #: It has data, but its node no longer lists it.
+    #: Whether the volume has data, but its node no longer lists it.
     is_missing: Annotated[bool, Since(4)] = False
-    #: While it is missing: the nodes that have an unused volume of its name, which only a user can judge.
+    #: While the volume is missing: the nodes that have an unused volume of its name. Only a user can judge whether
+    #: that has the data.
     found_on: Annotated[tuple[str, ...], Since(4)] = ()
     exceeded_pause: Annotated[ExceededPause, Since(4)] = ExceededPause()
+    #: Why the swarm's default schedule cannot back up the volume.
     unprotected: Annotated[Obstacle, Since(4)] = Obstacle.NONE
     replacement: Annotated[Replacement | None, Since(4)] = None
+    #: The outdated copies that other nodes still have under the volume's name.
     outdated: Annotated[tuple[OutdatedCopy, ...], Since(4)] = ()
-    #: Its node has listed it with ``VOLUME_LABEL``, so one without that label is another volume.
+    #: Whether the node has listed the volume with ``VOLUME_LABEL``. A volume of the same name without that label
+    #: is then another volume.
     is_labelled: Annotated[bool, Since(4)] = False
-    #: For the volume of an image: when its service was removed, it had other data at that path.
+    #: For the volume of an image: whether its service no longer used it when the service was removed, because it
+    #: had another mount at that path or had declared the data a cache.
     is_shadowed: Annotated[bool, Since(4)] = False
     #: Retention deletes none of its backups until then, as the clock may have jumped.
     retention_waits_until: Annotated[datetime | None, Since(5)] = None
-    #: Of a path: that of the file system on which its node has it. On another one, it counts as missing.
+    #: For a path: the mount point of the file system on which its node has it. On another file system, the path
+    #: counts as missing.
     mount_point: Annotated[str, Since(5)] = ""
-    #: Of a path: where its symbolic links are accepted to lead, or its name if none is. Empty until its node says.
+    #: For a path: where its symbolic links are accepted to lead, or the path itself if no link is accepted. Empty
+    #: until its node has reported.
     real_path: Annotated[str, Since(6)] = ""
     #: After a move or a failover, until a task mounts the volume again: the node on which tasks last used it.
     last_used_on: Annotated[str, Since(6)] = ""
-    #: The services that have last mounted it at a ``VOLUME`` of their image, each with that path and no slot.
+    #: The services that have last mounted the volume at a ``VOLUME`` of their image, each with that path and
+    #: without a slot.
     declared_at: Annotated[tuple[ImageMount, ...], Since(6)] = ()
 
     @property
     def is_on_drbd(self) -> bool:
-        """Whether it has a synchronous standby, or its hosts are still setting one up or giving it up."""
+        """Whether the volume has a synchronous standby, or its hosts are still setting one up or giving it up."""
         state = self.replication.synchronous
         return state is not None and state.roles.stage is not Stage.OFF
 
     def is_superseded(self, copied_at: datetime, backup_id: str = "") -> bool:
-        """Whether a backup or standby of that time has data that was replaced since. Such a copy is never the
-        newest one, although it may be younger than the backup that was restored."""
+        """Returns whether a backup or standby from ``copied_at`` has data that was replaced in the volume since.
+
+        Such a copy never counts as the newest one, although it may be younger than the backup that was restored.
+        That backup itself, given as ``backup_id``, is not superseded.
+        """
         last = self.replacement
         return last is not None and copied_at < last.at and not (backup_id and backup_id == last.backup_id)
 
@@ -218,12 +253,14 @@ class TaskVolume(Object, frozen=True):
     name: str = ""
     size_bytes: int = 0
     file_system: str = "btrfs"
+    #: As ``Volume.has_data``. ``is_labelled`` and ``mount_point`` are the volume's too.
     has_data: bool = False
     is_labelled: Annotated[bool, Since(4)] = False
-    #: Set only if it is yet to be made in place of a removed one. It gets them as ``EPOCH_LABEL``.
+    #: The volume's identity and epoch, which it gets in ``EPOCH_LABEL``. They are set only if the volume is yet to
+    #: be made in place of a removed one.
     uid: Annotated[str, Since(4)] = ""
     epoch: Annotated[int, Since(4)] = 0
-    #: The task gets the volume only through DRBD, once this node is its primary.
+    #: Whether the task gets the volume only through DRBD, once this node is the volume's primary.
     is_synchronous: Annotated[bool, Since(4)] = False
     mount_point: Annotated[str, Since(5)] = ""
 
@@ -241,18 +278,22 @@ class VolumeUsage(Object, frozen=True):
 
 
 class Protection(Object, frozen=True):
-    """What is left of a volume if its host is lost. Not stored."""
+    """Tells users which copies of a volume would survive the loss of its host, or why there are none. Not
+    stored.
+    """
 
     #: The kinds of its copies outside its host: ``backup``, ``standby``.
     copies: tuple[str, ...] = ()
     #: The interval of its backups, by its own setting or by the swarm's default; 0 for none.
     backup_every_s: int = 0
-    #: Why it has no such copy, or gets no newer one. Empty while the first one is pending.
+    #: Why the volume has no such copy, or gets no newer one. Empty while the first copy is pending.
     problem: str = ""
 
 
 class VolumeInfo(Object, frozen=True):
-    """A volume as its host's engine shows it, with its users. Not stored."""
+    """A volume as clients see it: what its host's engine shows, which containers use it, and what the swarm knows
+    about it. Not stored.
+    """
 
     node_id: str = ""
     hostname: str = ""
@@ -265,7 +306,7 @@ class VolumeInfo(Object, frozen=True):
     options: dict[str, str] = {}
     #: The ids of the containers on that host that use it.
     used_by: tuple[str, ...] = ()
-    #: Whether one of them runs. Nodes of release 0.4 do not say.
+    #: Whether one of those containers runs. Nodes of release 0.4 do not report it.
     has_running_user: bool = False
     claims: tuple[VolumeClaim, ...] = ()
     #: The bytes that pruning the volume freed; 0 if the engine does not report them.
@@ -276,14 +317,16 @@ class VolumeInfo(Object, frozen=True):
     stored: Volume | None = None
     last_backup_at: datetime | None = None
     standby: StandbyStatus | None = None
-    #: None unless it is stored.
+    #: None unless the swarm has a record of the volume.
     protection: Protection | None = None
     #: The other volumes of its backup set, with their host. Only a request for one name gets them.
     set_members: tuple[str, ...] = ()
 
 
 class ForeignUse(Object, frozen=True):
-    """Who else than the swarm uses a volume or a path of a node. Not stored."""
+    """Lists the containers and Docker Compose projects outside the swarm that use a volume or a path of a node.
+    Not stored.
+    """
 
     #: The names of the containers that mount it and are not tasks, whether they run or not.
     containers: tuple[str, ...] = ()
@@ -299,23 +342,30 @@ class VolumeResize(Object, frozen=True):
 
 
 class VolumeQuery(Object, frozen=True):
-    """A query about a node's volumes: all of them, or the one called ``name``."""
+    """Asks a node to list, inspect or remove volumes: the volume called ``name``, or all volumes for a list
+    without a name.
+    """
 
     name: str = ""
+    #: Docker's ``force`` for a removal.
     force: bool = False
 
 
 class VolumePrune(Object, frozen=True):
-    """Which unused volumes a node removes: those with all of ``labels`` and none of ``without``, each ``KEY`` or
-    ``KEY=VALUE``; never those in ``keep`` and, with ``anonymous``, only those without a name of their own."""
+    """The order for a node to remove those of its unused volumes that match these filters."""
 
+    #: A volume is removed only if it has all of these labels, each ``KEY`` or ``KEY=VALUE``.
     labels: tuple[str, ...] = ()
+    #: A volume is removed only if it has none of these labels.
     without: tuple[str, ...] = ()
+    #: The names of volumes that are never removed.
     keep: tuple[str, ...] = ()
+    #: Whether only anonymous volumes are removed.
     anonymous: bool = False
 
 
 def is_anonymous(name: str, labels: Mapping[str, str]) -> bool:
-    """Whether the volume was not given a name. Newer engines mark it with a label; older ones give it 64 hex
-    digits."""
+    """Returns whether a volume is anonymous, so that the engine has chosen its name. Newer engines mark such a
+    volume with a label, and older engines only by a name of 64 hex digits.
+    """
     return "com.docker.volume.anonymous" in labels or re.fullmatch("[0-9a-f]{64}", name) is not None

@@ -7,25 +7,30 @@ from pyswarm.common.types.domain_status import DomainStatus
 
 
 class Rejection(Object, frozen=True):
-    """One filter of the scheduler: how many nodes it ruled out, the names of some, and what would help."""
+    """Explains how one filter of the scheduler has ruled out nodes for a task."""
 
     filter: str = ""
+    #: How many nodes the filter has ruled out.
     nodes: int = 0
+    #: The names of some of those nodes.
     names: tuple[str, ...] = ()
     text: str = ""
+    #: What would help.
     hint: str = ""
 
 
 class TaskDiagnosis(Object, frozen=True):
-    """Why one task is not running. ``what`` says what it has been doing ``since`` then: it waits, is held, or is
-    in a state before running; empty if it ended. ``due`` is when the next attempt is made, if there is one."""
+    """Explains why one task is not running."""
 
     task_id: str = ""
     name: str = ""
     since: datetime = EPOCH
     text: str = ""
     rejections: tuple[Rejection, ...] = ()
+    #: What the task has been doing from the time ``since`` on: it waits, is held, or is in a state before running.
+    #: Empty if it has ended.
     what: str = "waits"
+    #: When the next attempt is made, if there is one.
     due: datetime = EPOCH
 
 
@@ -42,14 +47,16 @@ class VolumeCopy(Object, frozen=True):
 
 
 class ServiceDiagnosis(Object, frozen=True):
-    """The tasks of one service that are wanted but do not run; ``more`` counts those left out. ``text`` is what
-    holds up the service as a whole. ``copies`` are listed for slots whose data may be in more than one place."""
+    """Explains why the wanted tasks of one service do not run."""
 
     service_id: str = ""
     service_name: str = ""
     tasks: tuple[TaskDiagnosis, ...] = ()
+    #: How many such tasks were left out of ``tasks``.
     more: int = 0
+    #: What holds up the service as a whole.
     text: str = ""
+    #: The volumes of the slots whose data may be in more than one place.
     copies: tuple[VolumeCopy, ...] = ()
     domains: tuple[DomainStatus, ...] = ()
 

@@ -7,16 +7,19 @@ from pyswarm.common.types.base import EPOCH, Object, Since, Version
 
 
 class ZoneSpec(Object, frozen=True):
-    """How the zone's provider is reached. ``server`` is ``HOST[:PORT]`` for RFC 2136, and for other providers
-    empty or the URL of their API."""
+    """Says which DNS provider has a zone, and how the swarm reaches that provider."""
 
     provider: str = ""
+    #: The secret with the provider's credentials.
     secret_id: str = ""
+    #: ``HOST[:PORT]`` for RFC 2136. For other providers it is empty, or the URL of their API.
     server: str = ""
 
 
 class Withdrawal(Object, frozen=True):
-    """When an address has left the last of the zone's records, and until when resolvers may still have it."""
+    """Records when an address was removed from the last of a zone's records, and until when resolvers may still
+    have it in their caches.
+    """
 
     addr: str
     at: datetime
@@ -24,8 +27,9 @@ class Withdrawal(Object, frozen=True):
 
 
 class Zone(Object, frozen=True):
-    """A zone, and what the swarm knows of its records. Its id is its name. All names are fully qualified, without
-    a trailing dot."""
+    """The stored record of a DNS zone, with the records that the swarm keeps in it. ``id`` is the zone's name. All
+    names are fully qualified, without a trailing dot.
+    """
 
     id: str
     version: Version = Version()
@@ -33,9 +37,10 @@ class Zone(Object, frozen=True):
     updated_at: datetime = EPOCH
     name: Annotated[str, Since(5)] = ""
     spec: ZoneSpec = ZoneSpec()
-    #: The values of each name's A and TXT records that are the swarm's, and that it may remove. Each is stored
-    #: before it is published, and forgotten after it was removed.
+    #: For each name, the values of the A records that are the swarm's, and that it may remove. Each value is
+    #: stored before it is published, and forgotten after it was removed.
     addrs: dict[str, tuple[str, ...]] = {}
+    #: The same as ``addrs`` for the TXT records of DNS-01 challenges.
     challenges: dict[str, tuple[str, ...]] = {}
     #: The addresses that names had before the swarm took them over, and get back when it no longer uses them.
     originals: dict[str, tuple[str, ...]] = {}
@@ -50,22 +55,24 @@ class Zone(Object, frozen=True):
     #: The end of the last attempt to bring the records up to date, and why it failed. None after a new spec.
     checked_at: datetime | None = None
     error: str = ""
-    #: From a restore of the swarm until the zone is added again: the original swarm may still keep its records.
+    #: Whether the swarm leaves the zone alone. That is so from a restore of the swarm until the zone is added
+    #: again, because the original swarm may still keep the records.
     is_paused: bool = False
-    #: Why the provider has not changed the records of single names at the last attempt.
+    #: For each name whose records the provider did not change at the last attempt, the reason.
     failures: Annotated[dict[str, str], Since(6)] = {}
     #: The names whose unproxied records the swarm has created, each with the proxied wildcard that it bypasses.
     bypassed_wildcards: Annotated[dict[str, str], Since(6)] = {}
 
 
 class ZoneHost(Object, frozen=True, kw_only=True, omit_defaults=False):
-    """A node as a zone has it. ``addr`` is empty if the node has no address to publish."""
+    """Tells clients whether a node's address is published in a DNS zone."""
 
     node_id: str
     hostname: str
+    #: Empty if the node has no address to publish.
     addr: str
     published: bool
-    #: Its records stay whatever happens to it, as no other host could take its place.
+    #: Whether the node's records stay whatever happens to the node, because no other host could take its place.
     last: bool
     withdrawn_at: datetime | None
     #: For how many more seconds resolvers may have the withdrawn address.
@@ -79,7 +86,7 @@ class ZoneStatus(Object, frozen=True, kw_only=True, omit_defaults=False):
     provider: str
     server: str
     secret_name: str
-    #: Those whose A records the swarm keeps.
+    #: The names whose A records the swarm keeps.
     names: tuple[str, ...]
     hosts: tuple[ZoneHost, ...]
     checked_at: datetime | None
