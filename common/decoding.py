@@ -1,4 +1,4 @@
-"""What msgspec raises for data that it cannot read."""
+"""The exceptions that msgspec raises for data that it cannot decode."""
 
 from typing import Final
 

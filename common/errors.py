@@ -48,13 +48,17 @@ class FailedPrecondition(PyswarmError):
 
 
 class LeftBehind(FailedPrecondition):
-    """This manager was left out when ``--force-new-cluster`` made a new swarm of its old one."""
+    """This manager is no longer a member, because ``--force-new-cluster`` on another manager has made a new swarm
+    without it.
+    """
 
     code = "left_behind"
 
 
 class ManagerUnreachable(FailedPrecondition):
-    """The leader cannot connect to a manager that wants to join. That passes once its firewall is opened."""
+    """The leader cannot connect to a manager that wants to join. A retry succeeds once that manager's firewall is
+    opened.
+    """
 
     code = "manager_unreachable"
     retryable = True
@@ -153,7 +157,9 @@ class NodeRemoved(PermissionDenied):
 
 
 class NodeConflict(PermissionDenied):
-    """Another daemon with the caller's identity has the node. Only the leader says so, and it is final."""
+    """Another daemon with the caller's identity is already connected as this node. Only the leader says so, and it
+    is final.
+    """
 
     code = "node_conflict"
 
@@ -173,7 +179,9 @@ class Leaderless(Unavailable):
 
 
 class LimitReached(Unavailable):
-    """As many of something are in use as there may be, in all or for the caller."""
+    """A limit on what may be in use at once, such as open requests, is reached, either in all or for the
+    caller.
+    """
 
     code = "limit_reached"
 

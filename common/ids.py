@@ -11,7 +11,7 @@ _LAST_DIGITS = tuple(tens + ones for tens in _ALPHABET for ones in _ALPHABET)
 
 
 def base36(number: int, width: int) -> str:
-    """``number`` in base 36, zero-padded to ``width`` characters."""
+    """Returns ``number`` in base 36, zero-padded to ``width`` characters."""
     parts = []
     while number:
         number, rest = divmod(number, _STEP)
@@ -20,10 +20,10 @@ def base36(number: int, width: int) -> str:
 
 
 def new_id() -> str:
-    """A random id of 25 characters with 128 bits, so that collisions need not be considered."""
+    """Returns a random ID of 25 characters. It has 128 bits, so collisions need not be considered."""
     return base36(secrets.randbits(128), ID_LENGTH)
 
 
 def id_of(data: bytes) -> str:
-    """The id that belongs to ``data``: always the same, and different for other data."""
+    """Returns an ID that is derived from a hash of ``data``, so that the same data always gives the same ID."""
     return base36(int.from_bytes(hashlib.sha256(data).digest()[:16], "big"), ID_LENGTH)

@@ -1,5 +1,13 @@
-"""Which scheduled backups are kept, by rules such as ``7d,4w``. They mean what restic's ``--keep-*`` options do.
-Pure."""
+"""Decides which scheduled backups of a volume are kept, by rules such as ``24,7d,4w``. Pure.
+
+The rules mean what restic's ``--keep-*`` options do:
+
+- A plain number, such as ``24``, keeps that many of the latest backups. Without one, the latest three are kept.
+- A number with a unit keeps the latest backup of each of that many hours (``h``), days (``d``), weeks (``w``),
+  months (``m``) or years (``y``).
+- Only periods that have a backup count, so nothing expires while backups fail.
+- A backup is kept if any of the rules keeps it.
+"""
 
 import re
 from collections.abc import Sequence
@@ -9,14 +17,18 @@ DEFAULT_KEEP = "24,7d,4w"
 #: By unit, the format that names the hour, day, week, month or year of a time.
 _PERIODS = {"h": "%Y-%j %H", "d": "%Y-%j", "w": "%G-%V", "m": "%Y-%m", "y": "%Y"}
 _RULE = re.compile(r"([0-9]{1,3})([hdwmy]?)")
-#: Half of the backups that a volume may have.
+#: The limit for the sum of all counts. It is half of the backups that a volume may have.
 _MAX_KEPT = 500
-#: With periods alone, each backup would replace the one before it, which may be the last from before a mistake.
+#: How many of the latest backups are kept if the rules name only periods. Otherwise each backup would replace the
+#: one before it, which may be the last from before a mistake.
 _LATEST_KEPT = 3
 
 
 def parse_keep(text: str) -> dict[str, int]:
-    """The counts by unit; that of the latest backups is empty. Raises ValueError with what the text must be."""
+    """Parses retention rules such as ``24,7d`` into the count for each unit. The unit of the latest backups is "".
+
+    Raises ValueError, whose message says what the text must be.
+    """
     parts = text.lower().split(",")
     matches = [_RULE.fullmatch(part.strip()) for part in parts]
     counts = {match[2]: int(match[1]) for match in matches if match}
@@ -29,8 +41,9 @@ def parse_keep(text: str) -> dict[str, int]:
 
 
 def kept_times(times: Sequence[datetime], keep: str) -> set[datetime]:
-    """The times of the backups to keep: for ``7d``, the latest of each of the last seven days that have one, and
-    the latest three. So nothing expires while backups fail."""
+    """Returns those of the backups' ``times`` that the retention rules ``keep`` retain. Empty rules mean
+    ``DEFAULT_KEEP``.
+    """
     kept: set[datetime] = set()
     for unit, count in ({"": _LATEST_KEPT} | parse_keep(keep or DEFAULT_KEEP)).items():
         latest = {time.strftime(_PERIODS[unit]) if unit else time: time for time in sorted(times)}

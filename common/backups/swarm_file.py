@@ -12,10 +12,11 @@ import msgspec
 from pyswarm.common.errors import InvalidArgument
 
 FORMAT = 1
-#: More than 100 times the state of a cluster with 100,000 tasks; anything longer is not a backup.
+#: The size above which a file is not taken for a backup. It is more than 100 times the state of a cluster with
+#: 100,000 tasks.
 MAX_BACKUP_BYTES = 1024 * 1024 * 1024
 _MAGIC = b"PSWMBAK"
-#: An encrypted file (``encryptedbackup``), which has this one in it.
+#: The format of an encrypted file (``common/security/encrypted_backup.py``), which wraps a plain file.
 ENCRYPTED_FORMAT = 2
 ENCRYPTED_MAGIC = _MAGIC + b"%d" % ENCRYPTED_FORMAT
 _HEAD_LENGTH = struct.Struct("<I")
@@ -23,8 +24,11 @@ _SUM_BYTES = hashlib.sha256().digest_size
 
 
 class Head(msgspec.Struct, frozen=True, kw_only=True):
-    """What the state is of. ``index``, ``term`` and ``generation`` are those of the managers' log when the backup
-    was made at ``made_at_s``, and ``release`` is the program's."""
+    """The header of a swarm's backup file, which says of which swarm the backup is, and when it was made.
+
+    ``index``, ``term`` and ``generation`` are those of the managers' Raft log at that time. ``release`` is the
+    version of pyswarm that made the backup.
+    """
 
     cluster_id: str
     release: str
@@ -36,7 +40,7 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SwarmBackupFile(msgspec.Struct, frozen=True):
-    """The content of a backup file."""
+    """The decoded content of a swarm's backup file: the header, and the snapshot of the managers' state."""
 
     head: Head
     state: bytes
@@ -46,15 +50,18 @@ class SwarmBackupFile(msgspec.Struct, frozen=True):
 
 
 def encode_backup(backup: SwarmBackupFile) -> bytes:
-    """Returns the file's content."""
+    """Returns the bytes of the file for a swarm's backup, with a checksum at the end."""
     head = msgspec.msgpack.encode(backup.head)
     body = b"".join((_MAGIC, b"%d" % FORMAT, _HEAD_LENGTH.pack(len(head)), head, backup.state))
     return body + hashlib.sha256(body).digest()
 
 
 def decode_backup(content: bytes, name: str = "this") -> SwarmBackupFile:
-    """Reads what ``encode_backup`` returned. Raises InvalidArgument, with the cause, for anything else; ``name``
-    is what the message calls the file."""
+    """Parses and verifies the bytes of a swarm's unencrypted backup file.
+
+    Raises InvalidArgument, with the cause, for a file that is encrypted, too new, damaged or no backup. ``name``
+    is what the message calls the file.
+    """
     start = len(_MAGIC) + 1
     number = content[start - 1 : start]
     if content[: start - 1] != _MAGIC or not number.isdigit():

@@ -4,7 +4,7 @@ from pyswarm.common.backupstores.requests import StoreRequest
 from pyswarm.common.errors import FailedPrecondition
 
 _DAMAGED_FILE = "a file of the backups is"
-#: Ours, and those of restic 0.14 to 0.18.
+#: The phrases that indicate damage: that of ``DamagedFile``, and those of restic 0.14 to 0.18.
 _SIGNS = (
     _DAMAGED_FILE,
     "ciphertext verification failed",
@@ -18,12 +18,14 @@ _SIGNS = (
 
 
 class DamagedFile(FailedPrecondition):
-    """The store answers, but does not have a file of the repository as it was written."""
+    """Raised if a backup store answers, but a file of the repository is missing or not as it was written."""
 
     def __init__(self, request: StoreRequest, state: str) -> None:
         super().__init__(f"{_DAMAGED_FILE} {state}: {request.type}/{request.name[:12]}")
 
 
 def tells_of_damage(error: str) -> bool:
-    """Whether an error, or restic's output, says that a file is corrupt or missing."""
+    """Returns whether an error message, or restic's output, says that a file of a repository is corrupt or
+    missing.
+    """
     return any(sign in error for sign in _SIGNS)

@@ -1,4 +1,4 @@
-"""A store in a directory of a node's disk."""
+"""A backup store in a directory of a node's disk."""
 
 import errno
 import os
@@ -15,7 +15,11 @@ _INCOMING = ".incoming"
 
 
 class DiskStore:
-    """An ``ObjectStore`` that takes at most what ``free_bytes`` returns. ``host`` is for messages."""
+    """An ``ObjectStore`` that keeps each object as a file below a directory of this node.
+
+    It refuses an object that is larger than what ``free_bytes`` returns, unless the caller may use the reserve.
+    ``host`` names the node in messages.
+    """
 
     def __init__(self, directory: Path, host: str, free_bytes: Callable[[], int]) -> None:
         self._directory = directory
@@ -69,6 +73,9 @@ class DiskStore:
 
     @contextmanager
     def _errors(self, missing: str = "") -> Iterator[None]:
+        """Translates an OSError in the block into the errors of an ``ObjectStore``. A missing file raises NotFound
+        only if ``missing`` names its key.
+        """
         try:
             yield
         except OSError as exc:
@@ -90,6 +97,7 @@ def _make_directory(path: Path) -> None:
 
 
 def _sync(directory: Path) -> None:
+    """Writes a directory's entries to its disk."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -1,6 +1,7 @@
-"""The recovery key, and the keys that are derived from it.
+"""The swarm's recovery key, which opens all its backups, and the keys that are derived from it.
 
-Each is an HMAC-SHA256 of a text under the key as people see it, so that ``openssl dgst -hmac`` derives it too.
+Each derived key is an HMAC-SHA256 of a text under the recovery key as it is printed, so that ``openssl dgst
+-hmac`` derives it too.
 """
 
 import base64
@@ -12,19 +13,22 @@ import re
 from pyswarm.common.errors import InvalidArgument
 
 _PREFIX = "PYSWARM-RECOVERY-1-"
-#: 40 characters of base32, which has no padding then, and no characters that look alike.
+#: 25 bytes are 40 characters of base32, which then needs no padding. Base32 has no characters that look alike.
 _KEY_BYTES = 25
 _KEY = re.compile(_PREFIX + "[A-Z2-7]{40}")
 
 
 def new_recovery_key() -> str:
-    """A random key."""
+    """Returns a new random recovery key, in the form in which it is printed."""
     return _PREFIX + base64.b32encode(os.urandom(_KEY_BYTES)).decode()
 
 
 def parse_recovery_key(text: str) -> str:
-    """The key in ``text``, which may have been copied with spaces, line breaks or in lower case, or be all that
-    ``pyswarm backup key`` prints."""
+    """Returns the recovery key in ``text``. Raises InvalidArgument if there is no key, or more than one.
+
+    The key may have been copied with spaces, with line breaks or in lower case. The text may also be the whole
+    output of ``pyswarm backup key``.
+    """
     text = text.upper()
     if _KEY.fullmatch(key := "".join(text.split())):
         return key
@@ -37,20 +41,24 @@ def parse_recovery_key(text: str) -> str:
 
 
 def derive(recovery_key: str, purpose: str) -> str:
-    """64 hex digits that tell nothing of the recovery key, or of the keys for other purposes."""
+    """Derives a key for one purpose from the recovery key. Its 64 hex digits reveal nothing about the recovery
+    key, or about the keys for other purposes.
+    """
     return hmac.new(recovery_key.encode(), purpose.encode(), hashlib.sha256).hexdigest()
 
 
 def swarm_id(recovery_key: str) -> str:
-    """Names a swarm in a store, which several may share, without the store or its readers learning the key."""
+    """Returns the ID under which a backup store knows the swarm, as several swarms may share a store. The ID is
+    derived from the recovery key, but does not reveal it.
+    """
     return derive(recovery_key, "swarm")[:16]
 
 
 def repository_path(volume_id: str) -> str:
-    """Where a store keeps the repository of a volume."""
+    """Returns the directory of a volume's restic repository, relative to the store."""
     return f"volumes/{volume_id}"
 
 
 def repository_password(recovery_key: str, volume_id: str) -> str:
-    """restic's password for the repository of a volume."""
+    """Returns restic's password for the repository of a volume, which is derived from the recovery key."""
     return derive(recovery_key, repository_path(volume_id))

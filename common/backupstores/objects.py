@@ -1,13 +1,13 @@
-"""What every kind of store can do."""
+"""The interface that every kind of backup store implements."""
 
 from typing import Protocol
 
 
 class ObjectStore(Protocol):
-    """Objects by keys such as ``volumes/ID/config``. All methods block.
+    """A backup store, which keeps objects under keys such as ``volumes/ID/config``. All methods block.
 
-    They raise NotFound for a missing object only, Unavailable for what may pass, and FailedPrecondition when the
-    store is full or refuses the credentials. The messages name the store.
+    The methods raise NotFound only for a missing object, Unavailable for a failure that may be temporary, and
+    FailedPrecondition when the store is full or refuses the credentials. The messages name the store.
     """
 
     def put(self, key: str, data: bytes, *, use_reserve: bool = False) -> None:
@@ -20,11 +20,11 @@ class ObjectStore(Protocol):
         ...
 
     def size(self, key: str) -> int:
-        """The bytes of an object."""
+        """Returns the size of an object in bytes."""
         ...
 
     def sizes(self, directory: str) -> dict[str, int]:
-        """The bytes of each object at any depth below ``directory``, by key."""
+        """Returns the size in bytes of each object at any depth below ``directory``, by key."""
         ...
 
     def delete(self, key: str) -> None:

@@ -1,7 +1,8 @@
-"""The file in a store that says what a backup is of, and when it was made.
+"""Encodes the managers' record of a backup as a file for the store, from which a restored swarm learns of the
+backup.
 
-It is encrypted and authenticated with a key that only managers have. The volume and the snapshot are inside, so a
-copy of the file stands for the same backup wherever it is put.
+The file is encrypted and authenticated with a key that only managers have. The volume and the snapshot are named
+inside, so a copy of the file stands for the same backup wherever it is put.
 """
 
 import os
@@ -20,20 +21,26 @@ _NONCE_BYTES = 12
 
 
 def record_name(recovery_key: str, backup: Backup) -> str:
-    """Changes with whatever a restored swarm must learn, so a list of names shows which records are outdated."""
+    """Returns the name of the file in a store that has a backup's record.
+
+    The name is a digest of the facts that a restored swarm must learn, such as the backup's state. So a list of
+    the names shows which files are outdated.
+    """
     facts = (backup.repository.node_id, backup.state.value, backup.is_repository_damaged, backup.is_removed)
     redated = () if backup.redated_at is None else (backup.redated_at,)
     return derive(recovery_key, f"record {backup.id} {msgspec.json.encode((*facts, *redated)).decode()}")
 
 
 def encode_record(recovery_key: str, backup: Backup) -> bytes:
-    """The file's content."""
+    """Returns a backup's record as the encrypted content of its file."""
     nonce = os.urandom(_NONCE_BYTES)
     return nonce + _cipher(recovery_key).encrypt(nonce, msgspec.msgpack.encode(backup), None)
 
 
 def decode_record(recovery_key: str, content: bytes) -> Backup | None:
-    """None unless a manager of this swarm has written exactly this."""
+    """Decrypts a record file and returns the backup's record. Returns None unless a manager of this swarm has
+    written exactly this content.
+    """
     try:
         plain = _cipher(recovery_key).decrypt(content[:_NONCE_BYTES], content[_NONCE_BYTES:], None)
         return msgspec.msgpack.decode(plain, type=Backup)

@@ -14,14 +14,15 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 from pyswarm.common.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from pyswarm.common.types.backup_store import RepositoryAccess, RepositoryGrant
 
-#: A file is in memory while it is checked and passed on. restic's packs have about 16 MiB.
+#: The largest file of a repository. A file is in memory while it is checked and passed on, and restic's packs have
+#: about 16 MiB.
 MAX_FILE_BYTES = 128 * 1024**2
 
 #: The managers' stream services: for nodes that make requests, and for the node whose disk has the repository.
 RELAY_SERVICE, DISK_SERVICE = "repository.relay", "repository.disk"
 
 Verb = Literal["list", "size", "get", "put", "delete"]
-#: All but ``records`` are restic's.
+#: The kinds of files in a repository. All but ``records`` are restic's own.
 FileType = Literal["config", "data", "index", "keys", "locks", "snapshots", "records"]
 _Position = Annotated[int, msgspec.Meta(ge=0, le=MAX_FILE_BYTES)]
 _NAME = re.compile("[0-9a-f]{64}")
@@ -29,30 +30,39 @@ _VOLUME_ID = re.compile("[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
 class StoreRequest(msgspec.Struct, frozen=True):
-    """``name`` is the SHA-256 of the file's content; lists and the config have none. ``offset`` and ``length``
-    are the range to get."""
+    """One request to a restic repository: to list the files of a type, or to measure, get, put or delete one
+    file.
+    """
 
     verb: Verb
     type: FileType
+    #: The SHA-256 of the file's content; empty for a list and for the config.
     name: str = ""
+    #: The range to get. A ``length`` of 0 means up to the end.
     offset: _Position = 0
     length: _Position = 0
 
 
 class _File(msgspec.Struct):
+    """An entry in the result of a ``list`` request."""
+
     name: str
 
 
 class RelayRequest(msgspec.Struct, frozen=True):
-    """Opens a stream to a manager. The node sends the request's body, and then reads the result."""
+    """The first message of a stream on which a node asks a manager to carry out a request in a repository. The
+    node then sends the request's body, and reads the result.
+    """
 
     grant: RepositoryGrant
     request: StoreRequest
 
 
 class DiskRequest(msgspec.Struct, frozen=True):
-    """A request that the leader has authorized. The node opens a stream with ``id`` to the manager at ``addr``,
-    reads the body, and sends the result."""
+    """A request that the leader has authorized, and passes on to the node whose disk has the repository.
+
+    That node opens a stream with ``id`` to the manager at ``addr``, reads the body, and sends the result.
+    """
 
     id: str
     addr: str
@@ -81,14 +91,14 @@ def execute(
 ) -> bytes:
     """Carries out a request that ``authorize`` has allowed, in the repository of a volume. Blocks.
 
-    Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``. The
-    records of all volumes are in one directory, so that one request lists them: for those, ``volume_id`` is the
-    swarm's ID.
+    Returns the content for ``get``, the decimal number for ``size``, and restic's JSON for ``list``. The records
+    of all volumes are in one directory, so that one request lists them. For a request about records, ``volume_id``
+    is the swarm's ID.
     """
     if not _VOLUME_ID.fullmatch(volume_id):
         raise InvalidArgument("this is not the identity of a volume")
     root = repository_path(volume_id)
-    # restic's own layout, so that it reads the store directly too.
+    # The keys follow restic's own layout, so that restic can also read the store directly.
     subdirectory = request.name[:2] if request.type == "data" else ""
     key = "/".join(filter(None, (root, request.type, subdirectory, request.name)))
     if request.type == "records":
@@ -111,7 +121,9 @@ def execute(
 
 
 def listed_names(listing: bytes) -> set[str]:
-    """The names in the result of ``list``, which a node may have made up. Raises FailedPrecondition."""
+    """Returns the valid file names in the result of a ``list`` request. Raises FailedPrecondition if the result
+    cannot be read, as it may come from an untrusted node.
+    """
     try:
         return {file.name for file in msgspec.json.decode(listing, type=list[_File]) if _NAME.fullmatch(file.name)}
     except UNREADABLE_DATA as exc:
@@ -119,7 +131,12 @@ def listed_names(listing: bytes) -> set[str]:
 
 
 def _refuse_changes(store: ObjectStore, root: str, request: StoreRequest, body: bytes) -> None:
-    """A file can be written again only with the same content, which makes retries safe and repairs a cut one."""
+    """Raises an error for a ``put`` that would change what a repository has.
+
+    InvalidArgument means that the content does not match the file's name. PermissionDenied means that the request
+    would change the config, or add a key, in an existing repository. Writing a file again with the same content is
+    allowed, which makes retries safe and repairs a truncated file.
+    """
     if request.type not in ("config", "records") and hashlib.sha256(body).hexdigest() != request.name:
         raise InvalidArgument("the content of a file does not match its name")
     if request.type in ("config", "keys"):

@@ -22,8 +22,8 @@ T = TypeVar("T")
 #: Takes a request and its body to the store, and returns what ``requests.execute`` returned there.
 Send = Callable[[StoreRequest, bytes], Awaitable[bytes]]
 
-#: The sum of the pauses between the attempts of a request, while the store or the leader is away. The attempts do
-#: not count, as each takes long on a slow link. restic's own retries would end without the reason.
+#: For how long a request is retried while the store or the leader is away. Only the pauses count, as each attempt
+#: takes long on a slow link. restic's own retries would end without the reason.
 RETRY_FOR_S = 120.0
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 10.0
 #: restic has five connections, and closes an idle one after 90 s.
@@ -34,7 +34,7 @@ LIST_TYPE = "application/vnd.x.restic.rest.v2"
 
 
 class ServedRepository:
-    """A repository as restic on this host reaches it."""
+    """The URL and password with which a restic on this host uses a repository that ``serve_repository`` serves."""
 
     def __init__(self, url: str, password: str, failure: "asyncio.Future[PyswarmError]") -> None:
         self.url = url
@@ -43,7 +43,7 @@ class ServedRepository:
 
     @property
     def env(self) -> dict[str, str]:
-        """The variables that lead restic to this repository."""
+        """The environment variables that lead restic to this repository."""
         return {"RESTIC_REPOSITORY": self.url, "RESTIC_PASSWORD": self.password}
 
     async def guard(self, work: Coroutine[Any, Any, T]) -> T:
@@ -64,7 +64,11 @@ class ServedRepository:
 
 @asynccontextmanager
 async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIterator[ServedRepository]:
-    """Listens until the block ends. Other users of the host can connect too, so the URL has a password."""
+    """Serves a repository to restic on a loopback port until the block ends, and passes each request to ``send``.
+
+    ``password`` is restic's password for the repository. Other users of the host can connect to the port too, so
+    the URL has a random login of its own.
+    """
     login = f"restic:{secrets.token_hex(16)}"
     handler = _Handler(send, login, clock)
     runner = web.ServerRunner(LimitedServer(handler.handle, _HTTP_LIMITS, access_log=None), shutdown_timeout=0.1)
@@ -79,6 +83,10 @@ async def serve_repository(send: Send, password: str, clock: Clock) -> AsyncIter
 
 
 class _Handler:
+    """Answers restic's HTTP requests by passing them to the store. ``failure`` gets the first error, other than a
+    missing file, that retries did not overcome.
+    """
+
     def __init__(self, send: Send, login: str, clock: Clock) -> None:
         self._send = send
         self._authorization = b"Basic " + b64encode(login.encode())
@@ -119,7 +127,7 @@ class _Handler:
 
 
 def parse_request(method: str, path: str, byte_range: str) -> StoreRequest:
-    """What an HTTP request of restic asks for. Raises InvalidArgument."""
+    """Converts an HTTP request of restic's REST protocol to a ``StoreRequest``. Raises InvalidArgument."""
     file_type, _, name = path.removeprefix("/").partition("/")
     if method not in _VERBS or file_type not in get_args(FileType):
         raise InvalidArgument("this is not a request of restic's REST protocol")

@@ -1,4 +1,4 @@
-"""Runs restic, from release 0.14 on."""
+"""Runs the backup program restic, in its release 0.14 or newer."""
 
 import re
 from collections.abc import AsyncIterator, Mapping, Sequence
@@ -12,7 +12,9 @@ _STUCK_OPTION = "--stuck-request-timeout"
 
 
 class Restic:
-    """One installed restic, with the options and variables of all its commands."""
+    """Runs the commands of one installed restic, all with the same confinement, options and environment
+    variables.
+    """
 
     def __init__(
         self, program: str, confinement: Confinement, options: Sequence[str], env: Mapping[str, str]
@@ -31,14 +33,17 @@ class Restic:
         launcher: Sequence[str] = (),
         env: Mapping[str, str] | None = None,
     ) -> AsyncIterator[Program]:
-        """Runs a command while the block lasts. ``launcher`` goes before the command line, and ``env`` replaces
-        the variables. Raises ProgramFailed."""
+        """Runs a restic command while the block lasts. Raises ProgramFailed, with restic's fatal error if it has
+        printed one.
+
+        ``launcher`` is put before the command line, and ``env`` replaces the instance's environment variables.
+        """
         argv = [*launcher, self._program, *self._options, *await self._options_of_release(), *arguments]
         try:
             async with started(argv, self._confinement, env=self._env if env is None else env, cwd=cwd) as restic:
                 yield restic
         except ProgramFailed as exc:
-            # restic's reason follows its retries.
+            # restic prints the reason only after the messages about its retries.
             for line in exc.stderr.splitlines():
                 if "Fatal: " in line and "There were" not in line:
                     reason = one_line(line.replace("Fatal: ", "restic: ", 1), MAX_ERROR_CHARS)
@@ -51,13 +56,17 @@ class Restic:
             return await restic.stdout.read()
 
     async def version(self) -> tuple[int, ...]:
-        """The major and minor number of the release; empty if it names none."""
+        """Returns the major and minor number of restic's release; empty if ``restic version`` names none."""
         match = re.match(rb"restic (\d+)\.(\d+)", await self.run("version"))
         return (int(match[1]), int(match[2])) if match else ()
 
     async def _options_of_release(self) -> list[str]:
-        """Newer releases repeat a request after five minutes without progress, and they see none while a file
-        travels between the local server and the store."""
+        """Returns the option that raises restic's timeout for stuck requests to a day, if this release has that
+        option.
+
+        Newer releases retry a request after five minutes without progress, and they see no progress while a file
+        travels between the local server and the store.
+        """
         if self._release_options is None:
             async with started([self._program, "help"], self._confinement) as restic:
                 has_option = _STUCK_OPTION.encode() in await restic.stdout.read()

@@ -27,21 +27,22 @@ from pyswarm.common.types.backup_store import BackupStore
 
 T = TypeVar("T")
 
-#: 8 TiB of restic's packs.
+#: The most objects in one list, which is enough for 8 TiB of restic's packs.
 MAX_LISTED_OBJECTS = 500_000
-#: Longer keys, without the store's prefix, are not ours.
+#: A listed key that is longer than this, without the store's prefix, is not one of pyswarm's.
 _MAX_KEY_CHARS = 256
-#: The pauses before a request is repeated that the server has interrupted. If it is away, callers decide how long
-#: to wait.
+#: The pauses before the retries of a request that the server has interrupted. If the server cannot be reached, the
+#: callers decide how long to wait.
 _RETRY_PAUSES_S = (0.0, 0.25, 0.5, 1.0)
-#: Larger than any object, so that each is one request and a crash leaves no multipart upload to pay for.
+#: The part size for uploads. It is larger than any object, so that each upload is one request, and a crash leaves
+#: no multipart upload to pay for.
 _PART_BYTES = 2 * MAX_OBJECT_BYTES
 _WRONG_KEY = frozenset(
     {"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "Unauthorized"}
 )
 _WRONG_REGION = frozenset({"AuthorizationHeaderMalformed", "InvalidRegion", "PermanentRedirect"})
 _FULL = frozenset({"XMinioStorageFull", "XMinioAdminBucketQuotaExceeded", "QuotaExceeded", "InsufficientStorage"})
-#: They have the status 400, and say that a body did not arrive in time or intact.
+#: The error codes that say that a request's body did not arrive in time or intact. Their status is 400.
 _CUT_UPLOAD = frozenset({"RequestTimeout", "IncompleteBody", "BadDigest"})
 _PASSING_STATUSES = frozenset({408, 429, 500, 502, 503, 504})
 _INSUFFICIENT_STORAGE = 507
@@ -52,11 +53,13 @@ _FAILURES = (MinioException, ParseError, ResponseTooLarge, urllib3.exceptions.HT
 
 
 class _Interrupted(Unavailable):
-    """The server is there, but has not completed a request."""
+    """Raised if the S3 server was reached, but has not completed a request. Such a request is retried at once."""
 
 
 class S3Store:
-    """An ``ObjectStore``. Raises InvalidArgument for a URL or credentials that cannot be used."""
+    """An ``ObjectStore`` in an S3 bucket. The constructor raises InvalidArgument for a URL or credentials that
+    cannot be used.
+    """
 
     def __init__(self, store: BackupStore) -> None:
         self._name = f"the backup store {store.name} ({store.url})" if store.name else f"the store {store.url}"
@@ -88,7 +91,9 @@ class S3Store:
         )
 
     def get(self, key: str, offset: int = 0, length: int = 0) -> bytes:
-        """An interrupted download goes on where it was: no object ever gets other content."""
+        """Downloads an object, or a range of it. An interrupted download resumes where it stopped, which is safe
+        because no object ever gets other content.
+        """
         content = io.BytesIO()
         while True:
             before_bytes = content.tell()
@@ -100,6 +105,7 @@ class S3Store:
                     raise
 
     def _download(self, key: str, offset: int, length: int, content: io.BytesIO, client: Minio) -> None:
+        """Appends to ``content`` the part of the requested range that it does not have yet."""
         start, max_bytes = offset + content.tell(), length or MAX_OBJECT_BYTES
         if content.tell() == max_bytes:
             return
@@ -139,7 +145,9 @@ class S3Store:
         self._run(lambda client: client.remove_object(*self._object(key)))
 
     def keeps_deleted_objects(self) -> bool:
-        """Whether the last deletion left an old version, which no lifecycle rule is known to remove."""
+        """Returns whether the bucket keeps deleted objects: the last deletion left an old version, and no
+        lifecycle rule is known to remove such versions.
+        """
         if not self._connections.kept_deleted_object:
             return False
         try:
@@ -155,10 +163,15 @@ class S3Store:
         )
 
     def _object(self, key: str) -> tuple[str, str]:
+        """Returns the bucket and the full object name for a key."""
         return self._location.bucket, self._location.prefix + key
 
     def _run(self, work: Callable[[Minio], T], key: str = "") -> T:
-        """Raises NotFound only with a ``key``."""
+        """Calls ``work`` with the S3 client, retries it if it is interrupted, and translates its errors into those
+        of an ``ObjectStore``.
+
+        A missing object raises NotFound only if ``key`` names it.
+        """
         pauses_s = iter(_RETRY_PAUSES_S)
         while True:
             self._connections.begin_operation()
@@ -171,8 +184,12 @@ class S3Store:
             time.sleep(pause_s)
 
     def _run_in_region(self, work: Callable[[Minio], T]) -> T:
-        """Without a region in the URL the client asks for the bucket's, which not every server and key allow. Then
-        it tries the default one, and the one that the server names."""
+        """Calls ``work`` with the S3 client, and again with a client for another region if the region was the
+        obstacle.
+
+        Without a region in the URL, the client asks the server for the bucket's region, which not every server and
+        key allow. This method then tries the default region, and the region that the server names in its error.
+        """
         for _ in range(0 if self._location.region else 2):
             try:
                 return work(self._client)
@@ -208,6 +225,7 @@ class S3Store:
         return FailedPrecondition(f"cannot use {self._name}: {excerpt(str(exc))}")
 
     def _refusal(self, status: int, code: str, message: str) -> PyswarmError:
+        """Returns the error to raise for an error response of the S3 server."""
         detail = excerpt(": ".join(filter(None, (code or f"HTTP status {status}", message))))
         if code in _FULL or status == _INSUFFICIENT_STORAGE:
             return FailedPrecondition(f"{self._name} is full: raise its quota or remove backups ({detail})")
@@ -222,6 +240,7 @@ class S3Store:
         return FailedPrecondition(f"{self._name} refuses the request ({detail})")
 
     def _connection_failure(self, exc: Exception) -> PyswarmError:
+        """Returns the error to raise for a connection that could not be made, or that broke."""
         cause = _system_error(exc)
         reason = (cause.strerror or str(cause)) if cause is not None else "it was closed"
         if isinstance(cause, ssl.SSLCertVerificationError):
@@ -244,7 +263,9 @@ class S3Store:
 
 
 def _named_region(exc: S3Error) -> str:
-    """The bucket's region, if the error says that the request was for another one."""
+    """Returns the bucket's region if an S3 error says that the request was for the wrong region, and names the
+    right one. Otherwise returns "".
+    """
     if exc.code not in _WRONG_REGION:
         return ""
     if found := _NAMED_REGION.search(exc.response.data or b""):
@@ -254,7 +275,9 @@ def _named_region(exc: S3Error) -> str:
 
 
 def _system_error(exc: BaseException) -> OSError | None:
-    """The operating system's error, which urllib3 wraps in the names of its objects."""
+    """Returns the first OSError in an exception's chain of causes, or None. urllib3's own messages bury that error
+    among the names of its objects.
+    """
     cause: BaseException | None = exc
     while cause is not None and not isinstance(cause, OSError):
         cause = cause.__cause__ or cause.__context__

@@ -15,11 +15,12 @@ from pyswarm.common.runtime.limited_response import LimitedResponse
 #: A transfer may take any time, as long as ``PIECE_BYTES`` of it move in each such period.
 STALL_TIMEOUT_S = 60.0
 PIECE_BYTES = 64 * 1024
-#: For all but the content of an object. A page of a list, with 1,000 keys, has about 400 KB.
+#: The limit for a response, without the content of an object. A page of a list, with 1,000 keys, has about 400 KB.
 MAX_RESPONSE_BYTES = 2 * 1024**2
 #: The swarm's own backup is the largest object.
 MAX_OBJECT_BYTES = MAX_BACKUP_BYTES
-#: For one operation. Only lists take many, and MinIO's client would follow empty pages for ever.
+#: The most HTTP requests in one operation. Only lists take many, and MinIO's client would follow empty pages for
+#: ever.
 MAX_REQUESTS = 5000
 _CONNECT_TIMEOUT_S = 10.0
 _MAX_CONNECTIONS = 8
@@ -31,6 +32,8 @@ _SOCKET_OPTIONS = [
 
 
 class _Connection(HTTPConnection):
+    """An HTTP connection with a size limit for responses, and with timeouts that measure progress."""
+
     def request(self, *args: Any, **options: Any) -> None:
         # MinIO's client streams only the content of objects.
         content_bytes = 0 if options.get("preload_content", True) else MAX_OBJECT_BYTES
@@ -40,7 +43,9 @@ class _Connection(HTTPConnection):
         super().request(*args, **options)
 
     def send(self, data: Any) -> None:
-        """urllib3 would give the whole body the timeout for connecting."""
+        """Sends the data in pieces, each of which may take ``STALL_TIMEOUT_S``. urllib3 would allow the whole body
+        only the timeout for connecting.
+        """
         if self.sock is None:
             self.connect()
         self.sock.settimeout(STALL_TIMEOUT_S)
@@ -59,7 +64,11 @@ class _TlsConnection(_Connection, HTTPSConnection):
 
 
 class S3Connections(urllib3.PoolManager):
-    """Uses no proxy, follows no redirect and repeats no request. Raises ValueError for what no S3 server sends."""
+    """The pool of HTTP connections that MinIO's client uses for one store.
+
+    It uses no proxy, follows no redirect and retries no request. It raises ValueError for responses that no S3
+    server sends.
+    """
 
     def __init__(self, *, uses_tls: bool) -> None:
         super().__init__(
@@ -75,7 +84,7 @@ class S3Connections(urllib3.PoolManager):
         self.kept_deleted_object = False
 
     def begin_operation(self) -> None:
-        """Allows this thread ``MAX_REQUESTS``."""
+        """Resets this thread's count of requests, so that its next operation may make up to ``MAX_REQUESTS``."""
         self._operation.requests = 0
 
     def connection_from_context(self, request_context: dict[str, Any]) -> urllib3.HTTPConnectionPool:

@@ -16,12 +16,12 @@ _URL = re.compile(
     rf"(?:\?region=(?P<region>{REGION}))?",
     re.IGNORECASE | re.ASCII,
 )
-#: Our schemes, those of providers' consoles, and restic's.
+#: Matches a URL with one of pyswarm's schemes, or as providers' consoles or restic spell it.
 _SPELLING = re.compile(
     r"(?:(?P<plain>(?:s3[:+])?http://)|(?:s3[:+])?https://|s3://|s3:(?=[^/]+/))(?P<host>[^/?]*)(?P<rest>.*)",
     re.IGNORECASE | re.DOTALL,
 )
-#: The servers of providers that also show a bucket as ``BUCKET.SERVER``. A group is the region.
+#: The servers of providers that also show a bucket as ``BUCKET.SERVER``. A capturing group is the region.
 _PROVIDER = "|".join((
     r"s3(?:\.dualstack)?(?:[.-]([a-z]{2}(?:-[a-z]+)+-[0-9]+))?\.amazonaws\.com",
     r"s3\.([a-z0-9-]+)\.backblazeb2\.com",
@@ -37,24 +37,27 @@ _PAIR = re.compile(rf"([!-9;-~]{{1,256}}):({_KEY})")
 
 
 class S3Location(NamedTuple):
-    """``endpoint`` is ``host[:port]``. ``prefix`` is empty or ends with a slash. Without a ``region``, the server
-    is asked for the bucket's."""
+    """The parts of an S3 store's URL."""
 
+    #: ``host[:port]``.
     endpoint: str
     uses_tls: bool
     bucket: str
+    #: Empty, or ends with a slash.
     prefix: str
+    #: If it is empty, the server is asked for the bucket's region.
     region: str
 
 
 def is_s3_url(text: str) -> bool:
-    """Whether the text is meant as the URL of a store, be it valid or not."""
+    """Returns whether the text begins like the URL of an S3 store. The URL may still be invalid."""
     return _SPELLING.match(text) is not None
 
 
 def canonical_s3_url(text: str) -> str:
-    """The URL in the one spelling that is stored, and that ``parse_s3_url`` of every release reads. Raises
-    InvalidArgument."""
+    """Converts any accepted spelling of an S3 store's URL to the spelling that is stored, which ``parse_s3_url``
+    of every release reads. Raises InvalidArgument.
+    """
     url = text.strip()
     if len(url) <= MAX_URL_CHARS and (found := _SPELLING.fullmatch(url)):
         host = found["host"]
@@ -66,13 +69,17 @@ def canonical_s3_url(text: str) -> str:
 
 
 def default_region(location: S3Location) -> str:
-    """The region to sign for if the server does not tell the bucket's. Cloudflare takes us-east-1 for its own."""
+    """Returns the region to sign requests for if the server does not tell the bucket's region: the region in a
+    known provider's hostname, or else ``us-east-1``. Cloudflare accepts that too.
+    """
     found = re.fullmatch(_PROVIDER, location.endpoint)
     return next(filter(None, found.groups() if found else ()), "us-east-1")
 
 
 def parse_s3_url(url: str) -> S3Location:
-    """The URL always names its server: there is no default one. Raises InvalidArgument."""
+    """Splits the canonical URL of an S3 store into its parts. Raises InvalidArgument if it is invalid. The URL
+    must name its server, as there is no default.
+    """
     if "@" in url:
         raise InvalidArgument("the URL of a store must not contain credentials")
     found = _URL.fullmatch(url) if len(url) <= MAX_URL_CHARS else None
@@ -92,8 +99,11 @@ def parse_s3_url(url: str) -> S3Location:
 
 
 def parse_credentials(content: bytes, source: str) -> S3Credentials:
-    """Reads ``ACCESS_KEY:SECRET_KEY``, an env file with AWS's two variables, or AWS's ``credentials`` file with
-    one profile. Raises InvalidArgument, which names the ``source`` and quotes nothing of it."""
+    """Parses an S3 key from ``ACCESS_KEY:SECRET_KEY``, from an env file with AWS's two variables, or from AWS's
+    ``credentials`` file with one profile.
+
+    Raises InvalidArgument, which names the ``source`` and quotes nothing of the content.
+    """
     try:
         lines = [line.strip() for line in text_of(content).splitlines() if line.strip()]
     except UnicodeDecodeError:

@@ -1,4 +1,11 @@
-"""The swarm's own backups in a store: the files of ``pyswarm swarm backup``, encrypted with the recovery key.
+"""Saves and loads the backups of the swarm itself in a store. They are the files of ``pyswarm swarm backup``,
+encrypted with the recovery key.
+
+The rules:
+
+- A file is named after its time. The newest file is the last by name, even if a clock was ahead.
+- The five newest backups are kept, and the last backup of each of the latest 30 days that have any.
+- A restore takes the newest backup that is not damaged. A file that is not encrypted counts as damaged.
 
 The functions that take a store block.
 """
@@ -23,7 +30,9 @@ _KEY = re.compile(rf"{_DIRECTORY}/[0-9a-f]{{16}}/(swarm-\d{{8}}-\d{{6}}\.backup)
 
 
 class SwarmBackup(NamedTuple):
-    """A decrypted backup. ``warnings`` name newer ones that are damaged."""
+    """A backup of the swarm that was loaded from a store and decrypted. ``warnings`` name the newer backups that
+    were skipped as damaged.
+    """
 
     content: bytes
     saved_at: datetime
@@ -31,20 +40,22 @@ class SwarmBackup(NamedTuple):
 
 
 def saved_times(store: ObjectStore, recovery_key: str) -> list[datetime]:
-    """When the swarm's backups in the store were made, oldest first."""
+    """Returns the times in the names of the swarm's backups in the store, the oldest first."""
     found = map(_KEY.fullmatch, store.sizes(f"{_DIRECTORY}/{swarm_id(recovery_key)}"))
     return sorted(datetime.strptime(key[1], _NAME_FORMAT).replace(tzinfo=UTC) for key in found if key)
 
 
 def outdated(times: Sequence[datetime]) -> list[datetime]:
-    """Which of the backups, given oldest first, are not kept."""
+    """Returns the times of the swarm's backups that are no longer kept. ``times`` has all backups, the oldest
+    first.
+    """
     last_of_days = list({time.date(): time for time in times}.values())
     kept = {*times[-KEEP_NEWEST:], *last_of_days[-KEEP_DAYS:]}
     return [time for time in times if time not in kept]
 
 
 def save(store: ObjectStore, recovery_key: str, content: bytes, now: datetime) -> None:
-    """Adds a backup, and then removes those that are outdated."""
+    """Encrypts a backup of the swarm and adds it to the store, and then removes the backups that are outdated."""
     times = saved_times(store, recovery_key)
     time = _time_after(store, recovery_key, times[-1], now) if times else now.replace(microsecond=0)
     store.put(_key(recovery_key, time), encrypt_backup(content, recovery_key, "recovery key", now.timestamp()))
@@ -53,8 +64,12 @@ def save(store: ObjectStore, recovery_key: str, content: bytes, now: datetime) -
 
 
 def _time_after(store: ObjectStore, recovery_key: str, last: datetime, now: datetime) -> datetime:
-    """The newest has to be the last by name, even if a clock was ahead. Its day must then change when the real one
-    does, or only one backup would be kept of all those until ``last``."""
+    """Returns the time for the name of a new backup, which is later than ``last``, the time of the newest stored
+    backup.
+
+    The new backup has to be the last by name, even if a clock was ahead. Its day must then still change when the
+    real day does, or retention would count all backups until ``last`` as those of one day.
+    """
     if last.date() > now.date():
         with suppress(InvalidArgument):
             if _made_at(store.get(_key(recovery_key, last))).date() < now.date():
@@ -63,12 +78,17 @@ def _time_after(store: ObjectStore, recovery_key: str, last: datetime, now: date
 
 
 def kept_since(store: ObjectStore, recovery_key: str, now: datetime) -> datetime:
-    """The time from which on backups are kept. A jump of the clock does not move it past any of them."""
+    """Returns the time from which on backups of the swarm are kept: 30 days ago, or the time of the oldest stored
+    backup if that is earlier. So a jump of the clock does not move the result past any backup.
+    """
     return min([now - timedelta(days=KEEP_DAYS), *saved_times(store, recovery_key)])
 
 
 def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
-    """The newest backup that is not damaged. Raises NotFound if there is none for this key."""
+    """Returns the newest backup of the swarm that is not damaged, decrypted.
+
+    Raises NotFound if the store has no backup for this key, and FailedPrecondition if all are damaged.
+    """
     times = saved_times(store, recovery_key)
     if not times:
         if any(map(_KEY.fullmatch, store.sizes(_DIRECTORY))):
@@ -88,7 +108,10 @@ def load_newest(store: ObjectStore, recovery_key: str) -> SwarmBackup:
 
 
 def _made_at(stored: bytes) -> datetime:
-    # Otherwise, whoever can write to the store could make new hosts run a swarm of their own.
+    """Returns the time in the header of an encrypted backup. Raises InvalidArgument if the file is not encrypted,
+    or its header is damaged.
+    """
+    # If plain files were accepted, whoever can write to the store could make new hosts run a swarm of their own.
     if (lock := lock_of(stored)) is None:
         raise InvalidArgument("the backup is not encrypted")
     return datetime.fromtimestamp(int(lock.made_at_s), UTC)

@@ -1,7 +1,8 @@
-"""Which format each feature needs: managers must read it to store the feature, and nodes to take part in it. Pure.
+"""The format that each feature needs. Pure.
 
-Format N came with release 0.N. Stored fields say the same with ``Since``: docs/design/raft.md, "Managers of two
-releases".
+A format is a version number for what is stored and sent, and format N came with release 0.N. Managers must read a
+feature's format to store the feature, and nodes to take part in it. Stored fields declare their format with
+``Since``. See docs/design/raft.md, "Managers of two releases".
 """
 
 from typing import Final
@@ -17,7 +18,8 @@ ENCRYPTED_DISKS: Final = 2
 DOMAINS: Final = 3
 #: Encrypted and routed networks. Earlier hosts would carry every network in clear VXLAN.
 TRANSPORTS: Final = 3
-#: Earlier hosts know one address of each node, and would not answer a connection from its other one.
+#: Nodes have a separate address for the packets of containers. Earlier hosts know one address of each node, and
+#: would not answer a connection from its other address.
 DATA_PATH_ADDRS: Final = 3
 #: Volumes with a size or other settings.
 MANAGED_VOLUMES: Final = 3
@@ -34,7 +36,8 @@ DEPLOYED_DIGESTS: Final = 3
 #: The swarm remembers that a user was once limited to stacks.
 FORMERLY_LIMITED_USERS: Final = 3
 
-#: What ``Endpoint.has_domain_options`` covers. An earlier proxy would serve a protected service to everybody.
+#: Domains have options, such as a login (``Endpoint.has_domain_options``). An earlier proxy would serve a
+#: protected service to everybody.
 DOMAIN_OPTIONS: Final = 4
 #: Managers keep the services that share a volume on one node, without a constraint.
 GROUPS: Final = 4
@@ -50,7 +53,8 @@ IMAGE_VOLUMES: Final = 4
 REPLACED_VOLUMES: Final = 4
 #: Services are stopped, sent signals, and remember a pulled image. Earlier agents keep their own grace period.
 STOPPED_SERVICES: Final = 4
-#: The swarm remembers which lost nodes have an earlier epoch of a volume, and these set it aside by its name.
+#: The swarm remembers which lost nodes have an earlier epoch of a volume, and these nodes set that copy aside by
+#: its name.
 OUTDATED_COPIES: Final = 4
 #: The swarm remembers that a node has lost a volume.
 MISSING_VOLUMES: Final = 4

@@ -1,7 +1,15 @@
-"""Which format an object has: the highest that any field with a value needs. Pure.
+"""Finds the format that an object needs, and marks specs with it. Pure.
 
-Managers of an earlier release would drop fields that they do not know, so they are not sent objects that have any:
-docs/design/raft.md, "Managers of two releases".
+A format is a version number for what is stored and sent. Managers of an earlier release would drop the fields that
+they do not know, so they must not get objects that use such fields. The rules:
+
+- A field that is marked with ``Since(N)`` needs format N, unless it has its default value.
+- An object needs the highest format that any of its fields or nested objects needs, and at least format 1.
+- A service's spec also needs the format of a label that an earlier release would ignore to the user's harm.
+- An encoded spec above format 1 begins with a mark and its format. A manager refuses a spec whose format it does
+  not read.
+
+See docs/design/raft.md, "Managers of two releases".
 """
 
 from collections.abc import Callable
@@ -21,20 +29,26 @@ T = TypeVar("T", bound=Object)
 #: The newest format that this release reads.
 NEWEST_FORMAT = 6
 
-#: MessagePack never uses this byte, so a reader that does not know its meaning here fails.
+#: Begins an encoded spec that names its format. MessagePack never uses this byte, so a reader that does not know
+#: the mark fails.
 _MARK = b"\xc1"
 
 
 def format_of(obj: Object) -> int:
-    """The format of an object; 1 is what the first release reads."""
+    """Returns the lowest format that a reader must know to understand all of this object. Format 1 is what the
+    first release reads.
+    """
     read = _reader_of(type(obj))
     return 1 if read is None else read(obj)
 
 
 @cache
 def _reader_of(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
-    """A function that tells the format of objects of this type; None if all of them have format 1. As it is called
-    for every change of a task, it looks only at the few fields that matter."""
+    """Returns a function that finds the format of an object of this type, or None if all such objects have format
+    1.
+
+    The function is called for every change of a task, so it looks only at the few fields that matter.
+    """
     marked: list[tuple[str, Since, Any]] = []
     single: list[tuple[str, Callable[[Any], int]]] = []
     several: list[tuple[str, Callable[[Any], int]]] = []
@@ -71,7 +85,9 @@ def _reader_of(kind: type[msgspec.Struct]) -> Callable[[Any], int] | None:
 
 
 def _structs_in(hint: Any) -> list[type[msgspec.Struct]]:
-    """The struct types in a field's type: of an object, an optional one, or a tuple of objects of one type."""
+    """Returns the struct types that occur in a field's type hint, for example inside an optional type or a
+    tuple.
+    """
     if isinstance(hint, type) and issubclass(hint, msgspec.Struct):
         return [hint]
     return [found for part in getattr(hint, "__args__", ()) for found in _structs_in(part)]
@@ -101,10 +117,14 @@ def decode_spec(data: bytes, kind: type[T], newest: int) -> T:
 
 
 def spec_part(data: bytes) -> bytes:
-    """The spec itself in what ``encode_spec`` made."""
+    """Returns the MessagePack of a spec that ``encode_spec`` has encoded, without the mark and the format number
+    before it.
+    """
     return data[2:] if is_marked(data) else data
 
 
 def is_marked(data: bytes) -> bool:
-    """Whether ``encode_spec`` marked the data, as the spec has new fields."""
+    """Returns whether an encoded spec begins with the mark that ``encode_spec`` puts before a spec above format
+    1.
+    """
     return data[:1] == _MARK

@@ -1,6 +1,6 @@
 """Names of processor architectures."""
 
-#: What the kernel calls an architecture, as Docker's images call it.
+#: Docker's name for each of the kernel's names of architectures.
 _OF_KERNEL = {
     "x86_64": "amd64",
     "aarch64": "arm64",
@@ -12,5 +12,7 @@ _OF_KERNEL = {
 
 
 def architecture(name: str) -> str:
-    """One name for each architecture, whoever names it."""
+    """Returns Docker's name for a CPU architecture, given either that or the kernel's name: ``amd64`` for
+    ``x86_64``.
+    """
     return _OF_KERNEL.get(name.lower(), name.lower())

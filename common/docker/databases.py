@@ -21,12 +21,14 @@ _PER_REPLICA = re.compile(r"\{\{[^}]*\.Task\.")
 
 
 def database_at(path: str) -> str:
-    """The database that has its data directory at this path of a container by default; empty for none."""
+    """Returns the name of the database server whose default data directory is this path of a container, or ""."""
     return next((name for name, paths in _DATA_DIRECTORIES.items() if paths.fullmatch(clean_path(path))), "")
 
 
 def database_mounts(container: ContainerSpec) -> Iterator[tuple[Mount, str]]:
-    """The writable volumes and bind mounts that hold a database's data directory, each with that database."""
+    """Yields each writable volume or bind mount of a container that holds a database's data directory, with the
+    name of that database server.
+    """
     named = [_mount_at(container, _variable(container, name)) for name in ("PGDATA", "POSTGRES_INITDB_WALDIR")]
     for mount in container.mounts:
         database = _POSTGRESQL if mount in named else database_at(mount.target)
@@ -35,12 +37,15 @@ def database_mounts(container: ContainerSpec) -> Iterator[tuple[Mount, str]]:
 
 
 def _mount_at(container: ContainerSpec, path: str) -> Mount | None:
+    """Returns the innermost of a container's mounts that contains ``path``, or None."""
     above = [mount for mount in container.mounts if PurePosixPath(path).is_relative_to(clean_path(mount.target))]
     return max(above, key=lambda mount: len(clean_path(mount.target)), default=None)
 
 
 def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[str]:
-    """Says for each database's volume that replicas share, and did not ``before``, what follows and what helps."""
+    """Yields a warning for each database volume that several replicas of the service would write to, unless they
+    already shared it in the spec ``before``.
+    """
     known = {mount.source for mount, _ in _shared_by_replicas(before)} if before is not None else set()
     for mount, database in _shared_by_replicas(spec):
         if mount.source not in known:
@@ -52,6 +57,9 @@ def second_writers(spec: ServiceSpec, before: ServiceSpec | None) -> Iterator[st
 
 
 def _shared_by_replicas(spec: ServiceSpec) -> Iterator[tuple[Mount, str]]:
+    """Yields each mount with a database's data that several replicas of the service may share, with the name of
+    the database server.
+    """
     template, mode = spec.task_template, spec.mode
     container = template.container_spec
     has_own_data = _PER_REPLICA.search(_variable(container, "PGDATA"))
@@ -69,5 +77,8 @@ def _variable(container: ContainerSpec, name: str) -> str:
 
 
 def _is_remote(mount: Mount) -> bool:
+    """Returns whether a volume's data is neither on the host's disks nor in its memory, so that other hosts may
+    share it.
+    """
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     return lies_elsewhere(driver) and local_options(mount).get("type") != "tmpfs"

@@ -13,7 +13,9 @@ _NO: Final = ("false", "f", "0", "no", "off")
 
 
 def asks_encryption(options: Mapping[str, str]) -> bool | None:
-    """The option's value, None without it. Raises InvalidArgument for one that is neither true nor false."""
+    """Returns whether a network's options ask for encryption, or None if they lack the option ``encrypted``.
+    Raises InvalidArgument for a value that is neither true nor false.
+    """
     value = options.get(ENCRYPTED_OPTION)
     if value is None:
         return None

@@ -8,8 +8,9 @@ _LOOPBACK = ("127.0.0.0/8", "::1/128")
 
 
 def engine_settings(info: Mapping[str, Any]) -> dict[str, list[str]]:
-    """The values of each setting, by the titles of ``docker info``; settings that the engine does not report are
-    left out."""
+    """Returns an engine's log driver, registry mirrors, insecure registries and live restore from its ``/info``,
+    by their titles in ``docker info``. Settings without a value are left out.
+    """
     found = {"Logging Driver": [info["LoggingDriver"]] if info.get("LoggingDriver") else []}
     registries = info.get("RegistryConfig") or {}
     found["Registry Mirrors"] = list(registries.get("Mirrors") or ())

@@ -14,5 +14,7 @@ KEEP_LABEL = "pyswarm.engine-socket"
 
 
 def leads_to_swarm(kind: str, source: str, *labels: Mapping[str, str]) -> bool:
-    """Whether a mount of this type and source, in a service with these labels, gets the swarm's socket."""
+    """Returns whether a mount gets pyswarm's API socket in place of the engine's. That holds for a bind mount of
+    Docker's socket, unless one of the sets of ``labels`` opts out with ``KEEP_LABEL``.
+    """
     return kind == "bind" and source in ENGINE_SOCKETS and all(found.get(KEEP_LABEL) != "true" for found in labels)

@@ -11,10 +11,10 @@ MAX_OWNER = 2**32 - 2
 
 
 def max_bytes(kind: str) -> int:
-    """The size of the largest content of a ``secret`` or ``config``."""
+    """Returns the largest allowed size of a secret or a config. ``kind`` is ``secret`` or ``config``."""
     return MAX_SECRET_BYTES if kind == "secret" else MAX_CONFIG_BYTES
 
 
 def wrong_size(kind: str) -> str:
-    """The message for a content that is empty or too large."""
+    """Returns the error message for a secret or config whose content is empty or too large."""
     return f"{kind} data must be larger than 0 and at most {max_bytes(kind)} bytes"

@@ -20,7 +20,9 @@ COMPOSE_NUMBER_LABEL = "com.docker.compose.container-number"
 
 
 class ForeignMount(msgspec.Struct, frozen=True, rename="pascal"):
-    """``source`` is the name of a volume, or the host's path of a bind mount."""
+    """A volume or bind mount of a container that pyswarm did not make. ``source`` is the name of the volume, or
+    the path on the host.
+    """
 
     type: str
     source: str
@@ -29,19 +31,21 @@ class ForeignMount(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ForeignContainer(msgspec.Struct, frozen=True, rename="pascal"):
-    """``networks`` are names. ``state`` is the engine's, such as ``running`` or ``exited``."""
+    """A container that pyswarm did not make, such as one of Docker Compose."""
 
     id: str
     name: str
+    #: The engine's word, such as ``running`` or ``exited``.
     state: str
     image_id: str = ""
     labels: dict[str, str] = {}
     mounts: tuple[ForeignMount, ...] = ()
+    #: The names of its networks.
     networks: tuple[str, ...] = ()
 
     @property
     def project(self) -> str:
-        """The name of its project; empty unless Docker Compose has made it."""
+        """The name of the container's Compose project; empty unless Docker Compose has made the container."""
         if not self.id:
             # An operator gets neither the ID nor the other labels, so the gateway has decided already.
             return self.labels.get(COMPOSE_PROJECT_LABEL, "")
@@ -49,17 +53,19 @@ class ForeignContainer(msgspec.Struct, frozen=True, rename="pascal"):
 
     @property
     def service(self) -> str:
-        """Its service's name in the Compose file."""
+        """The name of the container's service in its Compose file; empty without that label."""
         return self.labels.get(COMPOSE_SERVICE_LABEL, "")
 
     @property
     def is_running(self) -> bool:
-        """Whether it has a process, or is about to have one again."""
+        """Whether the container has a process, or is about to have one again. A paused or restarting container
+        counts.
+        """
         return self.state in RUNNING_STATES
 
 
 class ForeignNetwork(msgspec.Struct, frozen=True, rename="pascal"):
-    """A network of one engine."""
+    """A network of one engine that pyswarm did not make."""
 
     id: str
     name: str
@@ -68,28 +74,33 @@ class ForeignNetwork(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class ForeignHost(msgspec.Struct, frozen=True, rename="pascal"):
-    """A node with what it has beside the swarm's. ``error`` says why that is not known. ``listening`` are
-    the ports of its own programs, such as ``tcp/80``."""
+    """Lists the containers, networks and listening ports of one node that do not belong to the swarm."""
 
     id: str
     hostname: str
+    #: Why they are not known.
     error: str = ""
     containers: tuple[ForeignContainer, ...] = ()
     networks: tuple[ForeignNetwork, ...] = ()
+    #: The ports of the host's own programs, such as ``tcp/80``.
     listening: tuple[str, ...] = ()
 
 
 class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
-    """Asks for the containers of a Compose ``project``, and for running ones that write to its ``volumes`` or
-    to its ``paths``. Without a project, it asks for everything."""
+    """Selects containers outside the swarm: those of a Compose ``project``, and running containers that can write
+    to its ``volumes`` or ``paths``. Without a project, it selects all.
+    """
 
     project: str = ""
     volumes: tuple[str, ...] = ()
     paths: tuple[str, ...] = ()
 
     def shared_by(self, container: ForeignContainer) -> tuple[ForeignMount, ...]:
-        """The mounts through which the container can write to these volumes and paths. A directory above one of
-        the paths does not count: backup tools and file managers mount those."""
+        """Returns the mounts through which the container can write to the query's volumes and paths.
+
+        The mount of a directory above one of the paths does not count, because backup tools and file managers have
+        such mounts.
+        """
         paths = set(map(posixpath.normpath, self.paths))
         return tuple(
             mount
@@ -98,7 +109,9 @@ class ForeignQuery(msgspec.Struct, frozen=True, rename="pascal"):
         )
 
     def selects(self, container: ForeignContainer) -> bool:
-        """Whether the container is asked for."""
+        """Returns whether the container matches the query: it belongs to the project, or it runs and can write to
+        the query's volumes or paths. Without a project, every container matches.
+        """
         is_of_project = self.project in ("", container.project)
         return is_of_project or (container.is_running and bool(self.shared_by(container)))
 
@@ -109,7 +122,9 @@ def container_name(names: Sequence[str] | None) -> str:
 
 
 def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
-    """An entry of an engine's list of containers; None for a task's."""
+    """Converts an entry of an engine's list of containers to a ``ForeignContainer``. Returns None for a task's
+    container.
+    """
     labels = listed.get("Labels") or {}
     name = container_name(listed.get("Names"))
     if task_of_container(name, labels):
@@ -124,7 +139,9 @@ def foreign_container(listed: Mapping[str, Any]) -> ForeignContainer | None:
 
 
 def foreign_network(listed: Mapping[str, Any]) -> ForeignNetwork | None:
-    """An entry of an engine's list of networks; None for one that pyswarm has made."""
+    """Converts an entry of an engine's list of networks to a ``ForeignNetwork``. Returns None for a network that
+    pyswarm has made.
+    """
     labels = listed.get("Labels") or {}
     if is_own_network(labels):
         return None

@@ -1,7 +1,12 @@
-"""Tells the paths of a host that the swarm may back up and restore from those that it leaves out. Pure.
+"""Decides which paths of a host the swarm may back up and restore like volumes. Pure.
 
 A restore writes as root what another node has sent. So whatever a host runs or trusts is left out, or a worker's
-backup would be a way into a manager.
+backup would be a way into a manager. A path is left out if it:
+
+- is not absolute and normalized, has control characters, or is a template or a socket;
+- lies in or contains a directory of the system, of Docker Engine or of pyswarm;
+- is or contains a home directory;
+- is or lies in a hidden entry, or ``bin``, at the top of a home directory.
 """
 
 import posixpath
@@ -12,7 +17,7 @@ from pyswarm.common.docker.recorded_paths import is_within
 from pyswarm.common.text import has_control_characters
 
 _WITHOUT_DATA = ("/dev", "/proc", "/run", "/sys", "/var/run", "/etc/localtime", "/etc/timezone", "/lib/modules")
-#: By their parents.
+#: The names of the system's directories, by their parent directory.
 _SYSTEM_NAMES = {
     "": "bin boot dev efi etc lib lib32 lib64 libx32 nix proc run sbin snap sys tmp usr",
     "/var": "backups cache crash db lock log mail run snap spool tmp usrlocal",
@@ -28,10 +33,12 @@ _PARENTS_OF_HOMES = ("/home", "/var/home")
 
 
 def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()) -> str:
-    """Why the path gets no volume, as a phrase that follows "it": "is a socket". Empty if it may get one.
+    """Returns why the swarm does not keep a host's path like a volume, as a phrase that follows "it", such as "is
+    a socket". Returns "" if the swarm may keep the path.
 
-    A host adds what only it knows: ``own`` are the directories of its engine and of pyswarm, and ``homes`` those
-    of its users."""
+    A host adds what only it knows: ``own`` are the directories of its engine and of pyswarm, and ``homes`` are the
+    home directories of its users.
+    """
     if not source.startswith("/") or source.startswith("//") or source != posixpath.normpath(source):
         return "is not an absolute path in its shortest form"
     if has_control_characters(source):
@@ -57,12 +64,17 @@ def why_left_out(source: str, own: Iterable[str] = (), homes: Iterable[str] = ()
 
 
 def may_hold_data(source: str) -> bool:
-    """Whether a user may keep data at this path, even if it is left out."""
+    """Returns whether a host's path may have a user's data, even if the swarm leaves it out. Sockets and paths
+    such as ``/proc`` or ``/etc/localtime`` have none.
+    """
     path = PurePosixPath(source)
     return path.suffix != ".sock" and not any(map(path.is_relative_to, _WITHOUT_DATA))
 
 
 def _why_part_of_a_home(path: PurePosixPath, known: Iterable[str]) -> str:
+    """Returns why a path is left out because of a home directory, or "". ``known`` are home directories besides
+    those below ``/home`` and ``/var/home``.
+    """
     if str(path) in _PARENTS_OF_HOMES:
         return "contains home directories"
     usual = [above for above in (path, *path.parents) if str(above.parent) in _PARENTS_OF_HOMES]

@@ -10,7 +10,7 @@ MAX_BYTES: Final = 64
 
 
 def require_short(name: str) -> None:
-    """Raises InvalidArgument for a name that the kernel would refuse."""
+    """Raises InvalidArgument for a container's hostname that is too long for the kernel."""
     if (length := len(name.encode())) > MAX_BYTES:
         raise InvalidArgument(
             f'invalid host name "{excerpt(name)}": it has {length} characters, {MAX_BYTES} are allowed'

@@ -1,4 +1,4 @@
-"""Names of images."""
+"""Parses and normalizes the names of images."""
 
 import re
 from collections.abc import Iterable
@@ -24,12 +24,18 @@ _FROM_SWARM_TAG = re.compile(r".+:from-swarm-[0-9a-f]{12}")
 
 
 def is_image_reference(text: str) -> bool:
-    """Whether ``text`` can name an image: ``busybox``, ``registry.example:5000/team/web:1.2@sha256:...``."""
+    """Returns whether ``text`` can name an image, as ``busybox`` or
+    ``registry.example:5000/team/web:1.2@sha256:...`` do.
+    """
     return len(text) <= _MAX_REFERENCE_CHARS and _REFERENCE.fullmatch(text) is not None
 
 
 def with_tag(image: str) -> str:
-    """The name that Docker's clients store: ``busybox:latest`` for ``docker.io/library/busybox``."""
+    """Normalizes an image's name as Docker's clients do: ``busybox:latest`` for ``docker.io/library/busybox``.
+
+    It drops Docker Hub's prefixes, and adds ``:latest`` if there is neither tag nor digest. An invalid name is
+    returned unchanged.
+    """
     if not is_image_reference(image):
         return image
     short = _HUB.sub("", image, count=1)
@@ -37,8 +43,11 @@ def with_tag(image: str) -> str:
 
 
 def name_in_store(image: str) -> str:
-    """What an image is called on hosts that did not get it from its registry. Engines learn only from there which
-    image has a registry's digest, so the tag has the beginning of that: ``web:from-swarm-0123456789ab``."""
+    """Returns the name that an image has on hosts that got it from the swarm instead of from its registry.
+
+    An engine knows an image by a digest only if it has pulled the image. So a name with a digest gets a tag with
+    the beginning of that digest: ``web:from-swarm-0123456789ab``. Other names are only normalized.
+    """
     name = with_tag(image)
     _, pinned, digest = name.partition("@")
     hexadecimal = digest.rpartition(":")[2]
@@ -46,28 +55,32 @@ def name_in_store(image: str) -> str:
 
 
 def repository_of(image: str) -> str:
-    """The name without its tag and digest."""
+    """Returns an image's normalized name without its tag and digest."""
     return _TAGGED.sub("", with_tag(image))
 
 
 def built_name(tag: str) -> str:
-    """``shop:1`` for ``shop:1-source-DIGEST``, the second tag of what ``compose`` builds; empty for other tags."""
+    """Returns ``shop:1`` for ``shop:1-source-DIGEST``, which is the second tag that ``compose`` gives an image
+    that it builds. Returns "" for any other tag.
+    """
     return found[1] if (found := _SOURCE_TAG.fullmatch(tag)) else ""
 
 
 def source_tags_in(tags: Iterable[str]) -> tuple[str, ...]:
-    """Those of an image's tags that say what ``compose`` built it from."""
+    """Returns those of an image's tags that have the form ``NAME:TAG-source-DIGEST``, sorted. They say from which
+    source ``compose`` built the image.
+    """
     return tuple(sorted(filter(built_name, tags)))
 
 
 def is_swarm_tag(tag: str) -> bool:
-    """Whether pyswarm has made up the tag, so that no user chose it."""
+    """Returns whether pyswarm has generated the tag, and no user has chosen it."""
     return bool(built_name(tag) or _FROM_SWARM_TAG.fullmatch(tag))
 
 
 def registry_of(image: str) -> str:
-    """The host of the registry with the image."""
+    """Returns the host of the registry in an image's name, or ``docker.io`` if the name has none."""
     first, separator, _ = image.partition("/")
-    # Paths within Docker's own registry have no capital letters, so that a name with any is a host.
+    # Paths within Docker Hub have no capital letters, so a first part with a capital letter is a host.
     named = separator and ("." in first or ":" in first or first == "localhost" or first != first.lower())
     return first if named and first != "index.docker.io" else HUB

@@ -1,7 +1,7 @@
 """Compares images by content, regardless of the IDs that their engines give them. Pure.
 
-An image's id does not tell that: importing the same files on two hosts gives two ids, and engines with
-containerd's image store have others again. What counts are the layers, by the digests of their uncompressed
+An image's ID does not identify its content: importing the same files on two hosts gives two IDs, and engines with
+containerd's image store have yet other IDs. What counts are the layers, by the digests of their uncompressed
 archives, and the configuration.
 """
 
@@ -17,7 +17,8 @@ from pyswarm.common.decoding import UNREADABLE_DATA
 
 T = TypeVar("T")
 
-#: These parts of a configuration are of the container that the image was made from, or only shown by some engines.
+#: The parts of a configuration that are ignored. They describe the container that the image was made from, or only
+#: some engines show them.
 _NOT_OF_THE_IMAGE = frozenset(
     {
         *("Hostname", "Domainname", "Image", "MacAddress", "NetworkDisabled", "ArgsEscaped"),
@@ -28,43 +29,48 @@ _DIGEST_CHARS = len("sha256:") + 64
 
 
 class ImageContent(msgspec.Struct, frozen=True):
-    """The content of an image. ``text`` says all of it in one way, and ``key`` is the digest of that: two images
-    with the same key are interchangeable."""
+    """Identifies the content of an image on any engine. Two images with the same ``key`` are interchangeable."""
 
+    #: The canonical JSON of the image's platform, configuration and layers.
     text: bytes
+    #: The SHA-256 of ``text``.
     key: str
     layers: tuple[str, ...]
 
 
 def content_shown(shown: Mapping[str, Any]) -> ImageContent:
-    """The content of an image as an engine's ``inspect`` shows it. Raises ValueError for anything else."""
+    """Returns the content of an image from the engine's ``inspect`` output. Raises ValueError if that does not
+    describe an image with layers.
+    """
     return _content(shown, "Architecture", "Os", "Config", "RootFS", "Layers")
 
 
 def content_configured(configuration: bytes) -> ImageContent:
-    """The content of an image with this configuration file. Raises ValueError for anything else."""
+    """Returns the content of an image from its JSON configuration file. Raises ValueError if that does not
+    describe an image with layers.
+    """
     return _content(_read(configuration, Any), "architecture", "os", "config", "rootfs", "diff_ids")
 
 
 def content_described(text: bytes) -> ImageContent:
-    """The content with this ``text``. Raises ValueError for anything else."""
+    """Rebuilds an ``ImageContent`` from its canonical ``text``. Raises ValueError for an invalid text."""
     *_, layers = _read(text, tuple[str, str, dict[str, Any], tuple[str, ...]])
     return _of_text(text, layers)
 
 
 def declared_volumes(content: ImageContent) -> list[str]:
-    """The paths that the image declares with VOLUME."""
+    """Returns the paths that the image declares with ``VOLUME``."""
     _, _, config, _ = json.loads(content.text)
     return list(config.get("Volumes") or ())
 
 
 def architecture_of(content: ImageContent) -> str:
-    """The CPU architecture that the image is made for; empty if it names none."""
+    """Returns the CPU architecture that the image is made for, or "" if it names none."""
     return str(json.loads(content.text)[0])
 
 
 class _Step(msgspec.Struct, omit_defaults=True):
-    """How a layer was made."""
+    """An entry of the history in an image's configuration file, which says how a layer was made."""
 
     created: datetime | None = None
     created_by: str | None = None
@@ -74,7 +80,7 @@ class _Step(msgspec.Struct, omit_defaults=True):
 
 
 class _Configuration(msgspec.Struct, omit_defaults=True):
-    """A configuration file. Engines read null as they read an absent value."""
+    """The known fields of an image's configuration file. Engines treat null like an absent value."""
 
     architecture: str | None = None
     os: str | None = None
@@ -87,9 +93,12 @@ class _Configuration(msgspec.Struct, omit_defaults=True):
 
 
 def configuration_for(content: ImageContent, given: bytes) -> bytes:
-    """A configuration file for an image with this ``content``. Only what does not matter to containers is taken
-    from the file that somebody has ``given``: engines would also find other settings there, under keys that are
-    written in capitals or twice. Raises ValueError for what is no such file."""
+    """Builds the configuration file for an image with this ``content``. Raises ValueError if ``given`` is no such
+    file.
+
+    Only the fields that do not matter to containers, such as the history, are taken from the untrusted file
+    ``given``. Engines would find further settings in that file, under keys that are written in capitals or twice.
+    """
     made = _read(given, _Configuration)
     made.architecture, made.os, made.config, layers = json.loads(content.text)
     made.rootfs = {"type": "layers", "diff_ids": layers}
@@ -104,6 +113,9 @@ def _read(text: bytes, of: type[T]) -> T:
 
 
 def _content(image: Any, architecture: str, system: str, config: str, root: str, layers: str) -> ImageContent:
+    """Returns the content of a decoded image description. The other arguments are the description's keys, which
+    differ between ``inspect`` and a configuration file.
+    """
     try:
         digests = tuple(image[root][layers] or ())
         settings = {k: v for k, v in (image.get(config) or {}).items() if v and k not in _NOT_OF_THE_IMAGE}
@@ -121,7 +133,9 @@ def _of_text(text: bytes, layers: tuple[Any, ...]) -> ImageContent:
 
 
 def is_digest(text: object) -> bool:
-    """Whether this is the digest of a layer. As files are named after them, nothing else may pass."""
+    """Returns whether this is a layer's digest: ``sha256:`` and 64 hex digits. Files are named after digests, so
+    nothing else may pass.
+    """
     return (
         isinstance(text, str)
         and len(text) == _DIGEST_CHARS
@@ -131,5 +145,5 @@ def is_digest(text: object) -> bool:
 
 
 def is_key(text: str) -> bool:
-    """Whether this can be the key of an image's content."""
+    """Returns whether the text has the form of an ``ImageContent.key``, which is 64 hex digits."""
     return is_digest(f"sha256:{text}")

@@ -7,20 +7,25 @@ from pyswarm.common.types import ImageInfo
 
 
 class NeededImage(NamedTuple):
-    """An image that a service needs. Without a ``key``, it is whatever has the ``name``."""
+    """An image that a service needs. It is identified by the ``key`` of its content or, without a key, by its
+    ``name``.
+    """
 
     service: str
     name: str
     key: str
 
     def is_met_by(self, image: ImageInfo) -> bool:
-        """Whether the image is a copy of the one that is needed."""
+        """Returns whether a host's image is the needed image, by its key or else by its name."""
         return image.key == self.key if self.key else self.name in image.names
 
 
 def spared(images: Iterable[ImageInfo], needs: Sequence[NeededImage]) -> dict[str, str]:
-    """For the id of each image that has to stay, a service that needs it. That includes an image that only has the
-    needed name: a host with other processors runs its own build."""
+    """Returns the IDs of the images that must not be removed, each with a service that needs the image.
+
+    An image is also spared if it only has a needed name, because a host with another CPU architecture runs its own
+    build.
+    """
     by_key = {need.key: need.service for need in needs if need.key}
     by_name = {need.name: need.service for need in needs}
     found = {

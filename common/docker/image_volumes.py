@@ -1,7 +1,8 @@
 """The volumes that a Compose project's tasks get for each ``VOLUME`` of their image. Pure.
 
-Only a node knows them. It gives each a name, and reports those that were written to. The managers record these,
-and add their mounts to the slot's tasks. A service's own spec never has such a mount.
+Only a task's node knows which volumes the image declares. The node gives each a name, and reports the volumes that
+were written to. The managers record these, and add their mounts to the slot's later tasks. A service's own spec
+never has such a mount.
 """
 
 import hashlib
@@ -29,23 +30,27 @@ from pyswarm.common.types.container import Mount, VolumeOptions
 from pyswarm.common.types.volume import ImageMount, is_anonymous
 
 _MAX_PATH_CHARS_IN_NAME = 60
-#: As a ``target``: the client could not read the image, so the node checks that it still declares the path.
+#: The ``target`` of a ``RemountedVolume`` if the client could not read the image. The node then checks that the
+#: image still declares the path.
 UNCHECKED = "?"
 
 
 class RemountedVolume(NamedTuple):
-    """The data at a ``path`` that the image no longer declares is mounted at ``target``, or without one left out.
-    ``source`` is that of the file's mount; empty for a volume of the image. ``former_source`` takes its place if
-    the volume has the name of a service that was renamed."""
+    """Says what becomes of a service's data at a ``path`` that its image no longer declares as a ``VOLUME``."""
 
     path: str
+    #: The source of the Compose file's mount at the path; empty for a volume of the image.
     source: str
+    #: Where the data is mounted now; empty if it is left out.
     target: str
+    #: Takes the place of ``source`` if the volume has the name of a service that was renamed.
     former_source: str = ""
 
 
 def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
-    """What ``moves_label`` has written."""
+    """Returns the remounted volumes that a container's ``MOVED_VOLUMES_LABEL`` lists; empty if the label is
+    missing or invalid.
+    """
     try:
         return msgspec.json.decode(container_labels.get(MOVED_VOLUMES_LABEL, "[]"), type=list[RemountedVolume])
     except msgspec.DecodeError:
@@ -53,14 +58,18 @@ def moved_volumes(container_labels: Mapping[str, str]) -> list[RemountedVolume]:
 
 
 def moves_label(moves: Iterable[RemountedVolume]) -> str:
-    """The value of the label that has them."""
+    """Encodes remounted volumes as the value of ``MOVED_VOLUMES_LABEL``."""
     return msgspec.json.encode(sorted(moves)).decode()
 
 
 def with_declared(task: Task, declared: Iterable[str]) -> Task:
-    """The task with a mount for each volume that its image declares. A recorded one that it no longer declares
-    would hide the image's files, so it is left out, as Docker Compose does, unless the user has taken it along.
-    Raises FailedPrecondition if nobody was asked."""
+    """Returns the task with a mount for each path that its image has ``declared`` as a ``VOLUME``, and that its
+    spec does not mount.
+
+    A recorded volume at a path that is no longer declared would hide the image's files. So it is left out, as
+    Docker Compose does, unless the user has chosen a new path for it. Raises FailedPrecondition if data would be
+    left behind and the client could not ask the user.
+    """
     container, kept = task.spec.container_spec, added_volumes(task.spec)
     paths, taken = set(map(clean_path, declared)), mounted_paths(container)
     names = {path: kept.get(path) or new_name(task, path) for path in paths}
@@ -82,22 +91,30 @@ def with_declared(task: Task, declared: Iterable[str]) -> Task:
 
 
 def keeps_image_volumes(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
-    """Whether the data in the volumes of a service's image outlives its tasks."""
+    """Returns whether the data in the volumes of a service's image outlives its tasks. It does for the services of
+    Compose projects, unless it is declared a cache.
+    """
     return PROJECT_LABEL in service_labels and not is_cache(service_labels, container)
 
 
 def is_cache(service_labels: Mapping[str, str], container: ContainerSpec) -> bool:
-    """Whether the user has said that this data may be lost."""
+    """Returns whether a label of the service or its container declares the volumes of its image to be a cache,
+    whose data may be lost.
+    """
     return "cache" in (service_labels.get(IMAGE_VOLUMES_LABEL), container.labels.get(IMAGE_VOLUMES_LABEL))
 
 
 def clean_path(path: str) -> str:
-    """A path in a container as the engine spells it."""
+    """Normalizes a path in a container as the engine does, to an absolute path without ``.``, ``..`` and extra
+    slashes.
+    """
     return posixpath.normpath("/" + path.lstrip("/"))
 
 
 def mounted_paths(container: ContainerSpec) -> set[str]:
-    """The paths at which a spec has a mount, a secret or a config of its own."""
+    """Returns the paths in a container at which its spec has a mount, a secret or a config. The added volumes of
+    its image do not count.
+    """
     paths = [unescaped(mount.target) for mount in container.mounts if not _is_added(mount)]
     paths += [posixpath.join(SECRETS_FOLDER, secret.file.name) for secret in container.secrets]
     paths += [config.file.name for config in container.configs]
@@ -105,14 +122,20 @@ def mounted_paths(container: ContainerSpec) -> set[str]:
 
 
 def new_name(task: Task, path: str) -> str:
-    """A name such as ``shop_db-var-lib-mysql.1.3f9a1c07``. It differs for each task, so that none finds what
-    another has left on a host without the managers' knowledge."""
+    """Returns the name for a task's new volume at a ``VOLUME`` of its image, such as
+    ``shop_db-var-lib-mysql.1.3f9a1c07``.
+
+    The name differs for each task, so that no task finds data that another has left on a host without the
+    managers' knowledge.
+    """
     digest = hashlib.sha256(f"{task.id}\0{path}".encode()).hexdigest()[:8]
     return f"{task.service_name}-{_words(path)}.{task.slot}.{digest}"
 
 
 def named_mount(name: str, labels: Mapping[str, str]) -> ImageMount | None:
-    """What a volume that ``new_name`` has named was made for."""
+    """Returns the service, slot and path for which an image's volume was made, from the volume's name and labels.
+    Returns None unless ``new_name`` has named the volume.
+    """
     if not (path := labels.get(IMAGE_VOLUME_LABEL)) or STACK_LABEL not in labels:
         return None
     found = re.fullmatch(rf"(.+)-{_words(path)}\.([0-9]{{1,9}})\.[0-9a-f]{{8}}", name)
@@ -124,18 +147,25 @@ def _words(path: str) -> str:
 
 
 def is_made_for(task: Task, path: str, name: str) -> bool:
-    """Whether a volume at ``path`` is new with the task. Up to release 0.3 the engine has named it."""
+    """Returns whether the volume ``name`` at ``path`` was newly made for this task, for a ``VOLUME`` of its image.
+
+    An anonymous volume counts too, because up to release 0.3 the engine has named such volumes.
+    """
     is_named = name == new_name(task, path) or is_anonymous(name, {})
     return is_named and path not in mounted_paths(task.spec.container_spec)
 
 
 def added_volumes(spec: TaskSpec) -> dict[str, str]:
-    """By path, the names of the image's volumes that a task's spec mounts."""
+    """Returns the volumes that were added to a task's spec for the ``VOLUME`` paths of its image: the name of
+    each, by its path.
+    """
     return {unescaped(mount.target): mount.source for mount in spec.container_spec.mounts if _is_added(mount)}
 
 
 def with_volumes(task: Task, names: Mapping[str, str]) -> Task:
-    """The task with just these of its image's volumes, by path."""
+    """Returns the task with the mounts for its image's volumes replaced by ``names``, which has the name of a
+    volume for each path.
+    """
     spec, stack = without_volumes(task.spec), task.service_labels.get(STACK_LABEL, "")
     targets = {escaped(path): name for path, name in sorted(names.items())}
     added = (
@@ -152,7 +182,9 @@ def with_volumes(task: Task, names: Mapping[str, str]) -> Task:
 
 
 def without_volumes(spec: TaskSpec) -> TaskSpec:
-    """The spec that a task has from its service."""
+    """Returns a task's spec without the mounts that were added for its image's volumes, and so as its service has
+    it.
+    """
     container = spec.container_spec
     if not any(map(_is_added, container.mounts)):
         return spec
@@ -161,4 +193,5 @@ def without_volumes(spec: TaskSpec) -> TaskSpec:
 
 
 def _is_added(mount: Mount) -> bool:
+    """Returns whether pyswarm has added the mount for a ``VOLUME`` of the image."""
     return mount.volume_options is not None and IMAGE_VOLUME_LABEL in mount.volume_options.labels

@@ -11,7 +11,8 @@ PORT_HOST_LABEL = "pyswarm.compose.port-host"
 #: On a service: the ports that its Compose file publishes only on ``0.0.0.0``, and those only on ``[::]``.
 IPV4_ONLY_LABEL = "pyswarm.compose.ipv4-only"
 IPV6_ONLY_LABEL = "pyswarm.compose.ipv6-only"
-#: On a container of a Compose project: ``cache`` lets the data in its image's volumes go with it.
+#: On a container of a Compose project: with the value ``cache``, the data in its image's volumes is removed with
+#: the container.
 IMAGE_VOLUMES_LABEL = "pyswarm.image-volumes"
 #: On a volume that was made for a ``VOLUME`` of an image, and on its mount in a task: its path.
 IMAGE_VOLUME_LABEL = "pyswarm.compose.image-volume"
@@ -24,7 +25,8 @@ PROJECT_LABEL = "pyswarm.compose.project"
 #: With the name of a project that has moved in from Docker Compose: on the config that records how, and on the
 #: services that a client has made by that record.
 MOVED_IN_LABEL = "pyswarm.compose.moved-in"
-#: On a service of a project, with the value ``AUTO``: its file has such a configuration, but no ``order`` in it.
+#: On a service of a project, with the value ``AUTO``: its Compose file has an ``update_config`` or a
+#: ``rollback_config``, but no ``order`` in it.
 UPDATE_ORDER_LABEL = "pyswarm.compose.update-order"
 ROLLBACK_ORDER_LABEL = "pyswarm.compose.rollback-order"
 AUTO = "auto"
@@ -38,7 +40,8 @@ ONE_OFF_LABEL = "pyswarm.compose.oneoff"
 SCHEDULE_LABEL = "pyswarm.schedule"
 SCHEDULE_TIMEZONE_LABEL = "pyswarm.schedule.timezone"
 SCHEDULE_LABELS = (SCHEDULE_LABEL, SCHEDULE_TIMEZONE_LABEL)
-#: On a task's container. Docker's own swarm labels its containers too; this one tells which are pyswarm's.
+#: On a task's container. It tells pyswarm's containers from those of Docker Swarm, which have the following labels
+#: too.
 OURS_LABEL = "com.pyswarm.task"
 #: On a task's container: the task's ID, its service's name, and the container's own name.
 TASK_ID_LABEL = "com.docker.swarm.task.id"
@@ -62,7 +65,7 @@ DOMAIN_LABEL = "pyswarm.domain"
 DOMAIN_PORT_LABEL = "pyswarm.domain.port"
 #: The name of a secret with the user's own certificate chain and key for its domains.
 DOMAIN_CERTIFICATE_LABEL = "pyswarm.domain.certificate"
-#: Further names, which redirect to its first one.
+#: Further domain names, which redirect to the service's first domain.
 DOMAIN_REDIRECT_LABEL = "pyswarm.domain.redirect"
 #: The name of a secret in htpasswd format with the users who may log in.
 DOMAIN_AUTH_LABEL = "pyswarm.domain.auth"
@@ -82,13 +85,13 @@ DOMAIN_LABELS = (
     *(DOMAIN_LABEL, DOMAIN_PORT_LABEL, DOMAIN_CERTIFICATE_LABEL, DOMAIN_REDIRECT_LABEL, DOMAIN_AUTH_LABEL),
     *(DOMAIN_ALLOW_LABEL, DOMAIN_STICKY_LABEL, DOMAIN_TIMEOUT_LABEL, DOMAIN_PROTOCOL_LABEL, DOMAIN_ERRORS_LABEL),
 )
-#: Those that name a secret.
+#: The labels whose value is the name of a secret.
 DOMAIN_SECRET_LABELS = (DOMAIN_CERTIFICATE_LABEL, DOMAIN_AUTH_LABEL)
-#: Those without which a service must never be served.
+#: The labels that restrict access. A service that has them must never be served without them.
 PROTECTION_LABELS = (DOMAIN_AUTH_LABEL, DOMAIN_ALLOW_LABEL)
 
 
 def has_label(labels: Mapping[str, str], wanted: str) -> bool:
-    """Whether ``labels`` has what a filter ``KEY`` or ``KEY=VALUE`` asks for."""
+    """Returns whether ``labels`` match a filter of the form ``KEY`` or ``KEY=VALUE``."""
     key, has_value, value = wanted.partition("=")
     return key in labels and (not has_value or labels[key] == value)

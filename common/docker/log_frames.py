@@ -28,12 +28,14 @@ MAX_TEXT_BYTES = 1024 * 1024
 _HEADER = struct.Struct(">BxxxI")
 _SPACE = 0x20
 _Z = 0x5A
-#: How many lines back a repetition is recognized.
+#: How many of the latest lines are remembered in order to recognize a repeated line.
 MAX_REPEATED_LINES = 10_000
 
 
 class Line(NamedTuple):
-    """A line: ``text`` is what follows its time; ``end`` is the position after its frame."""
+    """One line of a container's log, parsed from its frame. ``text`` is what follows the line's time, and ``end``
+    is the offset after its frame.
+    """
 
     stream: int
     time: bytes
@@ -42,13 +44,14 @@ class Line(NamedTuple):
 
 
 def frame(stream: int, text: bytes) -> bytes:
-    """Builds a frame."""
+    """Returns a log frame in the engine's format: a header with the stream and the length, and then the text."""
     return _HEADER.pack(stream, len(text)) + text
 
 
 def lines(frames: bytes, position: int = 0) -> Iterator[Line]:
-    """Parses the lines of whole frames. Raises InvalidArgument for anything else, as they may come from a
-    worker."""
+    """Yields the log lines in whole frames, from the offset ``position`` on. Raises InvalidArgument for malformed
+    frames, which an untrusted worker may have sent.
+    """
     size = len(frames)
     while position < size:
         start = position + HEADER_BYTES
@@ -69,19 +72,20 @@ def lines(frames: bytes, position: int = 0) -> Iterator[Line]:
 
 
 def time_text(epoch_s: float) -> bytes:
-    """A moment in the format of a line's time."""
+    """Formats seconds since the epoch as the 30-character UTC time with which a log line begins."""
     return datetime.fromtimestamp(epoch_s, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f000Z").encode()
 
 
 def epoch_text(time: bytes) -> str:
-    """A line's time in the format of the engine's API: ``seconds.nanoseconds``."""
+    """Converts a log line's time to the format that the engine's API takes: ``seconds.nanoseconds``."""
     text = time.decode()
     return f"{round(datetime.fromisoformat(text[:19] + '+00:00').timestamp())}.{text[20:29]}"
 
 
 class StreamMark(NamedTuple):
-    """The time of a stream's last line read, and how many lines with that time were read; empty before the
-    first."""
+    """The position up to which stdout or stderr of a log was read: the time of the last line, and how many lines
+    with that time were read. The time is empty before the first line.
+    """
 
     time: bytes = b""
     lines: int = 0
@@ -89,7 +93,7 @@ class StreamMark(NamedTuple):
 
 @dataclass
 class Cursor:
-    """How far a task's log was read."""
+    """The position up to which a task's log was read, with one mark for stdout and one for stderr."""
 
     stdout: StreamMark = field(default_factory=StreamMark)
     stderr: StreamMark = field(default_factory=StreamMark)
@@ -108,7 +112,7 @@ class Cursor:
         return max(self.stdout.time, self.stderr.time)
 
     def read(self, stream: int, time: bytes) -> None:
-        """Counts a line as read."""
+        """Advances the cursor of one stream past a line with this time."""
         if stream == STDOUT:
             mark = self.stdout
             self.stdout = StreamMark(time, mark.lines + 1 if mark.time == time else 1)
@@ -117,25 +121,26 @@ class Cursor:
             self.stderr = StreamMark(time, mark.lines + 1 if mark.time == time else 1)
 
     def settle(self, time: bytes) -> None:
-        """For a stream without any line yet, notes that nothing older than ``time`` is to be read."""
+        """Gives a starting position to each stream that has none yet, so that older lines are not read later. The
+        position is ``time``, or that of the other stream if that is earlier.
+        """
         bound = min(time, self.latest) if self else time
         self.stdout = self.stdout if self.stdout.time else StreamMark(bound, 0)
         self.stderr = self.stderr if self.stderr.time else StreamMark(bound, 0)
 
     def copy(self) -> "Cursor":
-        """An independent copy."""
         return Cursor(self.stdout, self.stderr)
 
 
 class Resumption:
-    """Finds the new lines in a log that is read again from a cursor's time on."""
+    """Filters a log that is read again from a cursor's time on, so that only the lines after the cursor pass."""
 
     def __init__(self, cursor: Cursor) -> None:
         self._cursor = cursor
         self._known = {STDOUT: cursor.stdout, STDERR: cursor.stderr}
 
     def take(self, frames: bytes) -> bytes:
-        """Returns the frames whose lines are new, and counts those as read in the cursor."""
+        """Returns the frames whose lines were not read before, and advances the cursor past them."""
         fresh, start, all_new = [], 0, True
         for line in lines(frames):
             if self._is_new(line.stream, line.time):
@@ -157,8 +162,12 @@ class Resumption:
 
 
 class FollowedResumption(Resumption):
-    """Also drops the lines that Engine 20.10 repeats after a rotation, where it reads the new file twice. A time
-    that goes back is such a repetition only if it was seen before, as the host's clock may have been set."""
+    """A ``Resumption`` for a log that is followed. It also drops the lines that Engine 20.10 repeats after a log
+    rotation, when it reads the new file twice.
+
+    A line whose time goes back counts as a repetition only if that time was seen before, because the host's clock
+    may have been set back.
+    """
 
     def __init__(self, cursor: Cursor) -> None:
         super().__init__(cursor)

@@ -1,7 +1,7 @@
 """Merges several logs into one by the times of their lines.
 
-A line can be given out only when every log that has not ended has shown its next line. So ``owing`` names the logs
-that have to continue, and the caller may ``end`` one that takes too long.
+A line can be passed on only when every log that has not ended has shown its next line. So ``Merge.owing`` names
+the logs that the merge waits for, and the caller may ``end`` a log that takes too long.
 """
 
 import heapq
@@ -19,7 +19,9 @@ class Chunk(NamedTuple):
 
 
 class _Head(NamedTuple):
-    """The next line of a source: the smallest time goes first, then the lowest serial number."""
+    """A heap entry for the next unmerged line of one source. The earliest time sorts first, and then the lowest
+    serial number.
+    """
 
     time: bytes
     serial: int
@@ -29,7 +31,11 @@ class _Head(NamedTuple):
 
 
 class Merge:
-    """Each source gives chunks whose lines are in order, and says when it has no more."""
+    """Merges the log lines of several sources in the order of their times.
+
+    The caller adds each source's chunks with ``put``, calls ``end`` when a source has no more, and gets the merged
+    lines from ``take``.
+    """
 
     def __init__(self, sources: Iterable[str] = ()) -> None:
         self._owing = set(sources)
@@ -38,7 +44,9 @@ class Merge:
 
     @property
     def owing(self) -> frozenset[str]:
-        """The sources that must give a chunk or end before anything can be taken."""
+        """The sources that the merge waits for: each must deliver a chunk or end before ``take`` returns more
+        lines.
+        """
         return frozenset(self._owing)
 
     @property
@@ -47,8 +55,9 @@ class Merge:
         return not self._owing and not self._heads
 
     def put(self, source: str, chunk: Chunk) -> None:
-        """Adds the next chunk of a source that owes one. Raises InvalidArgument when it does not consist of
-        frames."""
+        """Adds the next chunk of a source that the merge waits for. Raises InvalidArgument if the chunk does not
+        consist of log frames.
+        """
         first = b""
         for line in lines(chunk.frames):
             first = first or line.time
@@ -58,11 +67,13 @@ class Merge:
             heapq.heappush(self._heads, _Head(first, self._serial, source, chunk, 0))
 
     def end(self, source: str) -> None:
-        """Notes that the source has no more, or is not waited for any longer."""
+        """Stops waiting for a source, because it has no more lines or takes too long."""
         self._owing.discard(source)
 
     def take(self) -> list[Chunk]:
-        """Returns what can go out now; afterwards some source owes its next chunk, unless all have ended."""
+        """Removes and returns the lines whose order is certain by now, as chunks. Afterwards the merge waits for
+        some source's next chunk, unless all sources have ended.
+        """
         taken: list[Chunk] = []
         while self._heads and not self._owing:
             _, serial, source, chunk, start = heapq.heappop(self._heads)
@@ -78,9 +89,11 @@ class Merge:
 
 
 def _up_to(frames: bytes, start: int, bound: bytes) -> tuple[bytes, int]:
-    """The time of the first line that is later than ``bound``, empty if there is none, and the position before it.
+    """Finds the first line after the line at ``start`` that is later than ``bound``, and returns its time and its
+    offset.
 
-    The line at ``start`` is never that one: no other source has an earlier line.
+    Without such a line, the time is empty and the offset is the end of the frames. The line at ``start`` is always
+    passed, as no other source has an earlier line.
     """
     cut = start
     for line in lines(frames, start):

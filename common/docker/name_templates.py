@@ -1,7 +1,8 @@
-"""Expands the templates in a task's host name and volume names for managers, which do so in their event loop.
+"""Expands the templates in a task's hostname and volume names cheaply enough for the managers' event loop.
 
-Most templates only print what differs from task to task. They are executed once for a service, with placeholders.
-Those that pass such a value to a function are executed for each task, within a far smaller budget.
+Most templates only print the values that differ from task to task. They are executed once for a service, with
+placeholders for those values. Templates that pass such a value to a function are executed for each task, within a
+far smaller budget.
 """
 
 import secrets
@@ -17,18 +18,19 @@ from pyswarm.common.gotemplate import GoStruct, RenderResult, StepBudget, Templa
 from pyswarm.common.gotemplate.functions import FUNCTIONS
 from pyswarm.common.gotemplate.parse import TemplateBlock
 
-#: For all names of a new service together.
+#: The budget of steps for all names of a new service together.
 MAX_NAME_STEPS: Final = 2_000
-#: Earlier releases stored services with more, whose tasks still have to follow their volumes.
+#: The budget for a stored service. Earlier releases stored services that take more steps, and their tasks still
+#: have to follow their volumes.
 _MAX_STORED_NAME_STEPS: Final = 10 * MAX_NAME_STEPS
-#: For all names that are executed for each task. One transaction has up to 200 tasks.
+#: The budget for all names of one task that are executed for each task. One transaction has up to 200 tasks.
 MAX_TASK_STEPS: Final = 250
-#: Far more than a name may have.
+#: The longest result, which is far longer than a name may be.
 _MAX_CHARS: Final = 4_096
 
-#: Random, so that no template or label contains it.
+#: Begins each placeholder. It is random, so that no template or label contains it.
 _MARK = f"\0{secrets.token_hex(6)}"
-#: For each value that the spec does not determine.
+#: The placeholder for each template value that the service's spec does not determine.
 _PLACEHOLDERS = {
     field: f"{_MARK}{number:02}"
     for number, field in enumerate(TemplateValues.__struct_fields__)
@@ -41,15 +43,21 @@ _Prepared = RenderResult | list[TemplateBlock] | None
 
 @lru_cache(maxsize=1024)
 def expand_names(texts: tuple[str, ...], values: TemplateValues) -> tuple[RenderResult | None, ...]:
-    """The result for each text, or None if its template is invalid or exceeds a budget. The check of a spec does
-    not see work in a branch that only some tasks take, so the budgets apply here too."""
+    """Fills in the templates in a task's names. Returns a result for each text, or None if its template is invalid
+    or exceeds a budget.
+
+    The budgets apply here too, because the check of a spec does not see the work in a branch that only some tasks
+    take.
+    """
     prepared = _prepare_stored(texts, _with_placeholders(values))
     budget = StepBudget(MAX_TASK_STEPS)
     return tuple(_finish(one, values, budget) for one in prepared)
 
 
 def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None:
-    """``MAX_NAME_STEPS`` or ``MAX_TASK_STEPS``, if the names of a new service take more."""
+    """Returns the limit of steps that the templates in a new service's names exceed, which is ``MAX_NAME_STEPS``
+    or ``MAX_TASK_STEPS``. Returns None if they exceed neither.
+    """
     of_service, of_task = StepBudget(MAX_NAME_STEPS), StepBudget(MAX_TASK_STEPS)
     shared = _with_placeholders(values)
     for text in texts:
@@ -58,7 +66,9 @@ def exceeded_limit(texts: tuple[str, ...], values: TemplateValues) -> int | None
 
 
 def _with_placeholders(values: TemplateValues) -> TemplateValues:
-    """An empty value stays empty, as ``if`` can tell that without a function."""
+    """Returns the template values with a placeholder for each value that differs between tasks. An empty value
+    stays empty, because ``if`` can test for that without a function.
+    """
     return replace(values, **{field: text for field, text in _PLACEHOLDERS.items() if getattr(values, field)})
 
 
@@ -69,6 +79,9 @@ def _prepare_stored(texts: tuple[str, ...], shared: TemplateValues) -> tuple[_Pr
 
 
 def _prepare(text: str, shared: TemplateValues, budget: StepBudget) -> _Prepared:
+    """Does the work on a template that all tasks of a service share. Returns its result with placeholders; or its
+    blocks, if it has to be executed for each task; or None, if it cannot be parsed.
+    """
     if not has_template(text):
         return RenderResult(text, frozenset())
     prepared: _Prepared = None
@@ -80,6 +93,9 @@ def _prepare(text: str, shared: TemplateValues, budget: StepBudget) -> _Prepared
 
 
 def _finish(prepared: _Prepared, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
+    """Returns one task's result for a prepared template, by replacing the placeholders or executing the blocks.
+    Returns None if that fails.
+    """
     if isinstance(prepared, RenderResult):
         text = prepared.text
         if _MARK in text:
@@ -93,6 +109,8 @@ def _finish(prepared: _Prepared, values: TemplateValues, budget: StepBudget) -> 
 
 
 def _guarded(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps a template function so that it raises TemplateError for an argument that may differ between tasks."""
+
     def call(*values: Any) -> Any:
         if any(isinstance(value, GoStruct) or (isinstance(value, str) and _MARK in value) for value in values):
             raise TemplateError("the result differs from task to task")

@@ -17,7 +17,7 @@ _FILE_NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 
 
 def check_network_name(name: str) -> None:
-    """Checks the name of an overlay network."""
+    """Raises InvalidArgument unless the text is a valid name for an overlay network."""
     if len(name) > MAX_NETWORK_NAME_CHARS or not _NETWORK_NAME.fullmatch(name):
         raise InvalidArgument(
             f'invalid network name "{excerpt(name)}": only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed, '
@@ -26,7 +26,7 @@ def check_network_name(name: str) -> None:
 
 
 def check_alias(alias: str) -> None:
-    """Checks a service's alias on a network."""
+    """Raises InvalidArgument unless the text is a valid DNS alias for a service on a network."""
     if len(alias) > MAX_ALIAS_CHARS or not _ALIAS.fullmatch(alias):
         raise InvalidArgument(
             f'invalid network alias "{excerpt(alias)}": only [a-zA-Z0-9_.-] are allowed, '
@@ -37,7 +37,7 @@ def check_alias(alias: str) -> None:
 
 
 def check_file_name(name: str) -> None:
-    """Checks the name of a secret or config."""
+    """Raises InvalidArgument unless the text is a valid name for a secret or config."""
     if len(name) > MAX_FILE_NAME_CHARS or not _FILE_NAME.fullmatch(name):
         raise InvalidArgument(
             f"invalid name, only {MAX_FILE_NAME_CHARS} [a-zA-Z0-9-_.] characters allowed, and the start and end "

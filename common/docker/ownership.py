@@ -45,8 +45,10 @@ def project_of_container(labels: Mapping[str, str]) -> str:
 
 
 def is_volume_of_compose(name: str, labels: Mapping[str, str], project: str) -> bool:
-    """Whether Docker Compose has made this volume for the project that uses it. The swarm gives a name to each
-    volume that it makes for a project, so an anonymous volume has moved in too."""
+    """Returns whether Docker Compose has made this volume for the project that uses it.
+
+    An anonymous volume counts too, because the swarm gives a name to each volume that it makes for a project.
+    """
     return labels.get(COMPOSE_PROJECT_LABEL) == project or is_anonymous(name, labels)
 
 
@@ -56,15 +58,17 @@ def cluster_network_of(labels: Mapping[str, str]) -> str:
 
 
 def is_own_egress(labels: Mapping[str, str]) -> bool:
-    """Whether pyswarm has made this network to lead out of the host. Docker Swarm leaves one of the same name."""
+    """Returns whether an engine's network is the egress bridge that pyswarm has made. The label decides, because
+    Docker Swarm leaves a network of the same name behind.
+    """
     return EGRESS_LABEL in labels
 
 
 def is_own_network(labels: Mapping[str, str]) -> bool:
-    """Whether pyswarm has made this network of an engine."""
+    """Returns whether pyswarm has made an engine's network, as the bridge of an overlay network or for egress."""
     return bool(cluster_network_of(labels)) or is_own_egress(labels)
 
 
 def is_network_of_project(labels: Mapping[str, str], project: str) -> bool:
-    """Whether Docker Compose has made this network for the project."""
+    """Returns whether Docker Compose has made an engine's network for this project."""
     return bool(project) and labels.get(COMPOSE_PROJECT_LABEL) == project

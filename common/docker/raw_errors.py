@@ -10,7 +10,9 @@ SERVER = f"pyswarm/{VERSION} (linux)"
 
 
 def raw_error(status: HTTPStatus, message: str) -> bytes:
-    """A whole response with an error in Docker's form, after which the connection is closed."""
+    """Returns the bytes of a whole HTTP response with an error in Docker's JSON form, and with ``Connection:
+    close``.
+    """
     body = json.dumps({"message": message}) + "\n"
     return (
         f"HTTP/1.1 {status.value} {status.phrase}\r\nServer: {SERVER}\r\nContent-Type: application/json\r\n"

@@ -1,4 +1,6 @@
-"""How a Compose project tells the managers which paths of a host have its data. Pure."""
+"""The label in which a Compose project tells the managers which paths of a host have its data, and functions that
+compare such paths. Pure.
+"""
 
 import json
 import posixpath
@@ -11,7 +13,8 @@ from pyswarm.common.docker.volume_drivers import local_options
 if TYPE_CHECKING:  # the types take the client long to import
     from pyswarm.common.types.container import Mount
 
-#: On a service of a project. A change of it restarts no task.
+#: On a service of a project: the paths of its host that it uses, as ``encode_paths`` writes them. A change of this
+#: label restarts no task.
 PATHS_LABEL = "pyswarm.compose.paths"
 #: On the record of a path that is a single file.
 FILE_LABEL = "com.pyswarm.file"
@@ -20,24 +23,27 @@ MAX_PATHS = 150
 
 
 class PathUse(NamedTuple):
-    """How a service uses a path. One that is not written only joins a record that contains it."""
+    """Says how a service uses a path of its host."""
 
+    #: A path that is not written gets no record of its own. It only joins a record that contains it.
     is_written: bool = True
-    #: Settings, as in ``common/volumes/settings.py``.
+    #: The path's volume settings, as in ``common/volumes/settings.py``.
     options: Mapping[str, str] = MappingProxyType({})
-    #: The source of the network file system that it is on. Such a path gets no record.
+    #: The source of the network file system that the path is on, if any. Such a path gets no record.
     share: str = ""
 
 
 def encode_paths(uses: Mapping[str, PathUse]) -> str:
-    """The value of ``PATHS_LABEL``."""
+    """Encodes a service's uses of host paths as the JSON value of ``PATHS_LABEL``."""
     fields = {p: {"written": u.is_written, "options": dict(u.options), "share": u.share} for p, u in uses.items()}
     given = {path: {key: value for key, value in each.items() if value} for path, each in fields.items()}
     return json.dumps(given, sort_keys=True, separators=(",", ":"))
 
 
 def decode_paths(text: str) -> dict[str, PathUse]:
-    """The inverse of ``encode_paths``. Anybody can set a label, so what is malformed names no path."""
+    """Parses the value of ``PATHS_LABEL`` into the use of each path. Anybody can set a label, so a malformed value
+    gives no paths, and paths that are not normalized are skipped.
+    """
     try:
         return {
             path: PathUse(
@@ -53,12 +59,12 @@ def decode_paths(text: str) -> dict[str, PathUse]:
 
 
 def normalized(path: str) -> str:
-    """One spelling for an absolute path."""
+    """Returns the path as an absolute path without ``.``, ``..`` and extra slashes."""
     return posixpath.normpath("/" + path.lstrip("/"))
 
 
 def is_within(path: str, directory: str) -> bool:
-    """Whether the normalized ``path`` is ``directory`` or lies below it."""
+    """Returns whether the normalized ``path`` is ``directory`` or lies below it."""
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
@@ -68,13 +74,15 @@ def is_below(path: str, directory: str) -> bool:
 
 
 def source_of(mount: "Mount") -> str:
-    """The host's path that a bind mount or a volume with ``o: bind`` shows; empty for any other mount."""
+    """Returns the host's path behind a bind mount or a volume with ``o: bind``, or "" for any other mount."""
     if mount.type != "bind":
         return bound_path(local_options(mount))
     return normalized(mount.source) if mount.source.startswith("/") else ""
 
 
 def bound_path(options: Mapping[str, str]) -> str:
-    """The host's path that a volume with these options shows; empty unless they have ``o: bind``."""
+    """Returns the host's path behind a volume with these driver options, or "" unless they have ``o: bind`` and an
+    absolute ``device``.
+    """
     device = options.get("device", "")
     return normalized(device) if device.startswith("/") and "bind" in options.get("o", "").split(",") else ""

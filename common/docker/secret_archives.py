@@ -22,10 +22,10 @@ from pyswarm.common.errors import InvalidArgument
 MAX_BYTES = 32 * 1024 * 1024
 MAX_ENTRIES = 10_000
 MAX_DEPTH = 100
-#: The name of the directory or file itself, with which all other names begin.
+#: The name of the archive's top directory or only file. All other names in the archive begin with it.
 ROOT = "root"
 
-#: With 4 KiB for each entry's headers and padding.
+#: The largest uncompressed archive, with 4 KiB for each entry's headers and padding.
 _MAX_TAR_BYTES = MAX_BYTES + MAX_ENTRIES * 4096
 _PART = re.compile(r"(.*)/\.archive-[0-9]{3}")
 _FILE_TYPES = {tarfile.REGTYPE: stat.S_IFREG, tarfile.DIRTYPE: stat.S_IFDIR, tarfile.SYMTYPE: stat.S_IFLNK}
@@ -45,17 +45,23 @@ class FileInMemory:
 
 
 def part_target(path: str, number: int) -> str:
-    """The target of a part of the archive that is mounted at ``path``."""
+    """Returns the target with which a task refers to one part of the secret archive that is mounted at
+    ``path``.
+    """
     return f"{path}/.archive-{number:03}"
 
 
 def archive_of(target: str) -> str | None:
-    """The inverse of ``part_target``."""
+    """Returns the path at which a secret archive is mounted, given the target of one of its parts. Returns None
+    for the target of an ordinary secret.
+    """
     return match[1] if (match := _PART.fullmatch(target)) else None
 
 
 def pack(entries: Iterable[FileInMemory]) -> list[bytes]:
-    """The parts of the archive. It has no times, so the same files always give the same parts."""
+    """Packs files into a compressed tar archive, and returns it cut into parts that each fit into a secret. The
+    archive has no times, so the same files always give the same parts.
+    """
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", encoding="utf-8") as archive:
         for entry in entries:
@@ -72,8 +78,11 @@ def pack(entries: Iterable[FileInMemory]) -> list[bytes]:
 
 
 def unpack(parts: Iterable[bytes]) -> list[FileInMemory]:
-    """The entries, each after its directory. The archive is not trusted: no entry lies outside ``ROOT`` or behind
-    a link. Raises InvalidArgument, which quotes no content."""
+    """Unpacks the parts of a secret archive, and returns its entries, each after its directory.
+
+    The archive is not trusted. Raises InvalidArgument, which quotes no content, if it is damaged or too large, or
+    has an entry outside ``ROOT`` or behind a link.
+    """
     try:
         with gzip.GzipFile(fileobj=io.BytesIO(b"".join(parts))) as compressed:
             data = compressed.read(_MAX_TAR_BYTES + 1)
@@ -86,7 +95,7 @@ def unpack(parts: Iterable[bytes]) -> list[FileInMemory]:
 
 
 def check_size(entries: int, size_bytes: int) -> None:
-    """Raises InvalidArgument if that is more than a task can have."""
+    """Raises InvalidArgument if a task's secret archives would have too many entries or too many bytes."""
     if entries > MAX_ENTRIES or size_bytes > MAX_BYTES:
         raise _too_large()
 
@@ -114,6 +123,9 @@ def _entries(archive: tarfile.TarFile, data: bytes) -> list[FileInMemory]:
 
 
 def _is_valid(member: tarfile.TarInfo, earlier: dict[str, FileInMemory]) -> bool:
+    """Returns whether an entry of an archive is safe to unpack: it has a supported type, a valid owner and a new
+    name, and is the root or lies in one of the ``earlier`` directories.
+    """
     if member.type not in _FILE_TYPES or member.name in earlier or "\0" in member.name + member.linkname:
         return False
     if member.size < 0 or not (0 <= member.uid <= MAX_OWNER and 0 <= member.gid <= MAX_OWNER):

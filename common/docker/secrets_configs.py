@@ -15,7 +15,7 @@ FileKey = tuple[FileKind, str]
 
 
 def key_of(obj: Secret | Config) -> FileKey:
-    """The key by which tasks refer to a secret or config."""
+    """Returns the kind and the ID of a secret or config, by which tasks refer to it."""
     return ("secret" if isinstance(obj, Secret) else "config", obj.id)
 
 
@@ -29,33 +29,36 @@ class FileUse(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> FileKey:
-        """The key of the secret or config."""
+        """The kind and the ID of the secret or config."""
         return self.kind, self.id
 
     @property
     def path(self) -> str:
-        """Where the container finds the file, absolute. Raises ValueError, with a reason for people."""
+        """The absolute path of the file in the container. Raises ValueError, with a reason for people, if the
+        target is invalid.
+        """
         return container_path(self.kind, self.file.name)
 
 
 def file_uses(spec: ContainerSpec) -> tuple[FileUse, ...]:
-    """All secrets and configs of a container, secrets first."""
+    """Returns all secrets and configs that a container uses, the secrets first."""
     secrets = (FileUse("secret", ref.secret_id, ref.secret_name, ref.file) for ref in spec.secrets)
     configs = (FileUse("config", ref.config_id, ref.config_name, ref.file) for ref in spec.configs)
     return (*secrets, *configs)
 
 
 def file_keys(spec: ContainerSpec) -> frozenset[FileKey]:
-    """Which secrets and configs a container needs."""
+    """Returns the kind and the ID of each secret and config that a container uses."""
     if not spec.secrets and not spec.configs:
         return frozenset()
     return frozenset(use.key for use in file_uses(spec))
 
 
 def container_path(kind: FileKind, target: str) -> str:
-    """The absolute path of a target: relative ones lie below /run/secrets for a secret, below / for a config.
+    """Returns the absolute path in a container for the target of a secret or config.
 
-    Raises ValueError for one that names no file, or that could lead elsewhere.
+    A relative target lies below /run/secrets for a secret, and below / for a config. Raises ValueError for a
+    target that names no file, is too long, or has ``..`` or control characters.
     """
     if has_control_characters(target):
         raise ValueError("it has characters that cannot be shown")

@@ -23,11 +23,11 @@ _SOME_ID = "0" * 25
 
 
 class TooManySteps(InvalidArgument):
-    """The templates of a service exceed their budget."""
+    """Raised if the templates of a service together take more steps than their budget allows."""
 
 
 class TemplateValues(msgspec.Struct, frozen=True):
-    """The values that a template may use."""
+    """The facts about a task, its service and its node that the templates in a service's spec may use."""
 
     service_id: str = ""
     service_name: str = ""
@@ -42,11 +42,13 @@ class TemplateValues(msgspec.Struct, frozen=True):
     task_slot: str = ""
 
     def __hash__(self) -> int:
-        """Leaves out the labels, as a dict has no hash."""
+        """Hashes only the fields that identify the task. The labels cannot be included, as a dict has no hash."""
         return hash((self.service_id, self.service_name, self.node_id, self.task_id, self.task_slot))
 
     def record(self) -> GoStruct:
-        """The values as fields of a template's data."""
+        """Returns the values as the data that a template sees, with the fields ``.Service``, ``.Node`` and
+        ``.Task``.
+        """
         platform = {"Architecture": self.node_arch, "OS": self.node_os}
         parts: dict[str, dict[str, Any]] = {
             "Service": {"ID": self.service_id, "Name": self.service_name, "Labels": self.service_labels},
@@ -67,7 +69,7 @@ FIELDS = (
 
 
 def template_values(task: Task, node: NodeDescription) -> TemplateValues:
-    """The values that a task's templates may use."""
+    """Returns the values that the templates of a task on this node may use."""
     return TemplateValues(
         service_id=task.service_id,
         service_name=task.service_name,
@@ -83,7 +85,9 @@ def template_values(task: Task, node: NodeDescription) -> TemplateValues:
 
 
 def sample_values(service_name: str, service_labels: dict[str, str]) -> TemplateValues:
-    """The values of a made-up task, on a node with the shortest possible name, with which templates are tried."""
+    """Returns the template values of a made-up task, with which a service's templates are tried out. Its node has
+    the shortest possible name.
+    """
     return TemplateValues(
         service_id=_SOME_ID,
         service_name=service_name,
@@ -99,17 +103,21 @@ def sample_values(service_name: str, service_labels: dict[str, str]) -> Template
 
 
 def has_template(text: str) -> bool:
-    """Whether there is a template to fill in."""
+    """Returns whether the text contains ``{{``, and so has a template to fill in."""
     return "{{" in text
 
 
 def expand(text: str, values: TemplateValues, where: str) -> str:
-    """``text`` with its templates filled in; raises InvalidArgument, whose message names ``where`` the text is."""
+    """Returns ``text`` with its templates filled in. Raises InvalidArgument, whose message says ``where`` the text
+    is.
+    """
     return filled(text, values, where).text
 
 
 def expander(values: TemplateValues) -> Callable[[str, str], str]:
-    """A function like ``expand`` for all texts of one service, which limits what they take together."""
+    """Returns a function ``(text, where)`` that fills in templates as ``expand`` does. All its calls share one
+    limit of steps and characters, so use one such function for each service.
+    """
     budget, chars = StepBudget(), 0
 
     def expand_one(text: str, where: str) -> str:
@@ -135,7 +143,7 @@ def expander(values: TemplateValues) -> Callable[[str, str], str]:
 
 
 def try_expand(text: str, values: TemplateValues, budget: StepBudget) -> RenderResult | None:
-    """None if the template is invalid or exceeds the budget."""
+    """Fills in the templates in ``text``. Returns None if a template is invalid or exceeds the budget."""
     try:
         return _render(text, values, budget)
     except TemplateError:
@@ -149,13 +157,17 @@ def _render(text: str, values: TemplateValues, budget: StepBudget) -> RenderResu
 
 
 def parse_within(text: str, budget: StepBudget) -> tuple[TemplateBlock, ...]:
-    """Pays before parsing. Raises TemplateError."""
+    """Parses a template, after charging the budget for its length. Raises TemplateError if the template is invalid
+    or the budget is exceeded.
+    """
     budget.spend(len(text) // PARSED_CHARS_PER_STEP)
     return parse(text)
 
 
 def filled(text: str, values: TemplateValues, where: str, budget: StepBudget | None = None) -> RenderResult:
-    """The same as ``expand``, with the fields that the result depends on."""
+    """Fills in the templates in ``text``, and returns the result together with the fields that it depends on.
+    Raises InvalidArgument, whose message says ``where`` the text is.
+    """
     try:
         return _render(text, values, budget or StepBudget())
     except TemplateError as exc:

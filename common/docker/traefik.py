@@ -1,6 +1,6 @@
-"""What Traefik's Docker provider reads of containers. Pure.
+"""The labels of containers that Traefik's Docker provider reads. Pure.
 
-It asks one engine, so it finds only the containers on its own host.
+The provider asks one engine, so it finds only the containers on its own host.
 """
 
 from collections.abc import Mapping
@@ -13,11 +13,15 @@ _FALSE = ("0", "f", "false")
 
 
 def traefik_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """The labels for Traefik, with their names in lower case, as it ignores their case."""
+    """Returns the labels that begin with ``traefik.``, with their names in lower case, as Traefik ignores their
+    case.
+    """
     return {name.lower(): value for name, value in labels.items() if name.lower().startswith("traefik.")}
 
 
 def is_routed(labels: Mapping[str, str]) -> bool:
-    """Whether a container with these labels asks Traefik for requests, or configures it."""
+    """Returns whether Traefik acts on a container with these labels: it has a ``traefik.`` label, and
+    ``traefik.enable`` is not false.
+    """
     found = traefik_labels(labels)
     return bool(found) and found.get("traefik.enable", "").lower() not in _FALSE

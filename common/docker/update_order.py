@@ -1,7 +1,7 @@
-"""What decides whether a new task can start before the old one stops. Pure.
+"""Decides whether a new task can start before the old task stops. Pure.
 
-``compose up`` writes into labels what a service's spec cannot say. Earlier releases ignore them, and a change of
-them replaces no task.
+``compose up`` writes into labels what a service's spec cannot say. Earlier releases ignore these labels, and a
+change of them replaces no task.
 """
 
 from collections.abc import Iterable, Mapping
@@ -27,26 +27,33 @@ Port = tuple[str, int]
 
 
 def update_order(spec: ServiceSpec) -> str:
-    """The order of the service's updates. With ``AUTO`` it is chosen for each task."""
+    """Returns the order of a service's updates: ``start-first``, ``stop-first``, or ``AUTO`` if the order is
+    chosen for each task.
+    """
     return _order(spec, spec.update_config, UPDATE_ORDER_LABEL)
 
 
 def rollback_order(spec: ServiceSpec) -> str:
-    """The same for rollbacks. A service that is told to stop first may have to run alone then too."""
+    """Returns the order of a service's rollbacks: ``start-first``, ``stop-first`` or ``AUTO``. If updates stop
+    first, ``AUTO`` becomes ``stop-first``, as the service may have to run alone.
+    """
     order = _order(spec, spec.rollback_config, ROLLBACK_ORDER_LABEL)
     return STOP_FIRST if order == AUTO and update_order(spec) == STOP_FIRST else order
 
 
 def _order(spec: ServiceSpec, config: UpdateConfig | None, label: str) -> str:
+    """Returns the order in ``config``, or ``AUTO`` for a service of a Compose project whose file has set no
+    order.
+    """
     order = (config or UpdateConfig()).order
     is_unset = config is None or (order == STOP_FIRST and spec.labels.get(label) == AUTO)
     return AUTO if is_unset and PROJECT_LABEL in spec.labels else order
 
 
 def why_exclusive(task: Task) -> str:
-    """What the task has that a second one of its slot could not share; empty if nothing."""
+    """Returns why two tasks of this task's slot cannot run at once, such as "a host port", or "" if they can."""
     spec, traits = task.spec, task.status.traits
-    # Also while it is empty: a program may write to it only when it stops, as Redis does.
+    # An empty volume counts too, because a program may write to it only when it stops, as Redis does.
     if traits is not None and traits.has_image_volume:
         return "a writable mount"
     if any(mount.type != "tmpfs" and not mount.read_only for mount in spec.container_spec.mounts):
@@ -61,7 +68,9 @@ def why_exclusive(task: Task) -> str:
 
 
 def is_server(task: Task) -> bool:
-    """Whether the task takes requests, and it can be told when it is ready for them."""
+    """Returns whether the task takes requests, and its readiness can be observed. It then has a domain, a declared
+    port, or both an exposed port and a health check.
+    """
     if task.domain_port is not None or declared_ports(task.ports, task.service_labels):
         return True
     # Many images expose a port that their workers do not use, so that alone says little.
@@ -69,7 +78,9 @@ def is_server(task: Task) -> bool:
 
 
 def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -> set[Port]:
-    """The container's ports from ``ports`` and ``expose``. Of a range, the first one counts."""
+    """Returns the container's ports that ``ports`` and ``expose`` declare, each as protocol and number. Of a
+    range, only the first port counts.
+    """
     found = {(port.protocol, port.target_port) for port in published}
     for text in labels.get(EXPOSE_LABEL, "").split(","):
         numbers, _, protocol = text.partition("/")
@@ -79,8 +90,11 @@ def declared_ports(published: Iterable[PortConfig], labels: Mapping[str, str]) -
 
 
 def awaited_ports(task: Task) -> set[Port]:
-    """The declared ports for which a task without a health check waits before it takes over from another one.
-    Other tasks do not wait: no task serves meanwhile, and the ports may be unused."""
+    """Returns the ports on which a task without a health check must listen before it takes over from another task.
+
+    The result is empty unless the task comes from an update of a Compose project or from a rebalancing, and can
+    run beside the old task. Other tasks do not wait: no task serves meanwhile, and the ports may be unused.
+    """
     is_update = PROJECT_LABEL in task.service_labels and (task.reason == MADE_BY_UPDATE or bool(task.replaces))
     if not (is_update or task.reason == MADE_BY_REBALANCE) or why_exclusive(task):
         return set()

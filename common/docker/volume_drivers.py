@@ -1,4 +1,4 @@
-"""What volume drivers do with their options. Pure."""
+"""Tells from a volume's driver and options whether its data is on the disks of its host. Pure."""
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -13,17 +13,18 @@ _NOT_OF_A_HOST = frozenset(
 
 
 def lies_elsewhere(driver: "Driver | None") -> bool:
-    """Whether a volume's data is not on the disks of the task's host, but on a server, in memory, or wherever a
-    driver other than ``local`` puts it."""
+    """Returns whether a volume's data is not on the disks of the task's host, but on a server, in memory, or
+    wherever a driver other than ``local`` puts it.
+    """
     return driver is not None and not uses_host_disk(driver.name, driver.options)
 
 
 def uses_host_disk(driver: str, options: Mapping[str, str]) -> bool:
-    """Whether the driver of this name keeps a volume with these options on a disk of the host."""
+    """Returns whether the driver of this name keeps a volume with these options on a disk of the host."""
     return driver in ("", "local") and options.get("type", "").lower() not in _NOT_OF_A_HOST
 
 
 def local_options(mount: "Mount") -> dict[str, str]:
-    """A mount's options for a volume of the driver ``local``; empty for any other mount."""
+    """Returns the driver options of a mount's volume if its driver is ``local``; empty for any other mount."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     return driver.options if mount.type == "volume" and driver is not None and driver.name in ("", "local") else {}

@@ -1,7 +1,7 @@
 """Reads the labels that give a service its domains. Pure, and shared by the client and the managers.
 
-Every function that parses raises InvalidArgument. What it returns has, but for the star of a wildcard, only
-characters that mean nothing special in haproxy's configuration, maps and runtime API, or in a file name.
+Every function that parses raises InvalidArgument for invalid text. Except for the star of a wildcard, the results
+have no character with a special meaning in haproxy's configuration, maps and runtime API, or in a file name.
 """
 
 import re
@@ -55,11 +55,13 @@ _PRIVATE_SUFFIXES = (
 
 
 class DomainLabels(NamedTuple):
-    """What a service's labels say. ``domains`` end with the redirects. ``port`` 0 means the image's.
-    ``certificate`` and ``options.auth`` are empty or a secret's name."""
+    """The parsed ``pyswarm.domain`` labels of a service: its domains, and how the proxy serves them."""
 
+    #: The domains that only redirect come last.
     domains: tuple[Domain, ...] = ()
+    #: The port on which the tasks serve HTTP; 0 means the image's.
     port: int = 0
+    #: Empty, or the name of a secret. The same holds for ``options.auth``.
     certificate: str = ""
     options: DomainOptions = DomainOptions()
     target: DomainTarget = DomainTarget()
@@ -71,23 +73,27 @@ class DomainLabels(NamedTuple):
 
 
 def names_of(domains: Iterable[Domain]) -> tuple[str, ...]:
-    """The names of the domains, each once."""
+    """Returns the names of the domains without their paths, each name once."""
     return tuple(dict.fromkeys(domain.name for domain in domains))
 
 
 def labels_of(spec: ServiceSpec) -> Mapping[str, str]:
-    """The labels that name domains: the service's, else its containers', where Compose files have them."""
+    """Returns the labels of a service merged with those of its containers, where Compose files put them. The
+    service's labels win.
+    """
     return {**spec.task_template.container_spec.labels, **spec.labels}
 
 
 def protection_of(spec: ServiceSpec) -> dict[str, str]:
-    """Those of ``PROTECTION_LABELS`` that have a value."""
+    """Returns the service's labels that protect its domains with a login or a list of networks, unless they are
+    empty.
+    """
     labels = labels_of(spec)
     return {label: labels[label] for label in PROTECTION_LABELS if labels.get(label, "").strip()}
 
 
 def ignores_errors(spec: ServiceSpec) -> bool:
-    """Whether the service's responses with a 5xx status cause no warning."""
+    """Returns whether a label of the service turns off the warning about responses with a 5xx status."""
     try:
         return parse_ignores_errors(labels_of(spec).get(DOMAIN_ERRORS_LABEL, "").strip())
     except InvalidArgument:
@@ -95,7 +101,9 @@ def ignores_errors(spec: ServiceSpec) -> bool:
 
 
 def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, str]:
-    """The labels without which ``previous`` would serve its domains to everybody."""
+    """Returns the labels that protect the domains of ``present``, and that ``previous`` lacks. The result is empty
+    if ``previous`` has no domains.
+    """
     if not labels_of(previous).get(DOMAIN_LABEL, "").strip():
         return {}
     return {
@@ -104,12 +112,15 @@ def lost_protection(present: ServiceSpec, previous: ServiceSpec) -> dict[str, st
 
 
 def read_spec(spec: ServiceSpec) -> DomainLabels:
-    """What the labels of a service and its containers say."""
+    """Parses the domain labels of a service and its containers. Raises InvalidArgument."""
     return read_labels(labels_of(spec))
 
 
 def read_labels(labels: Mapping[str, str]) -> DomainLabels:
-    """What the labels say. An empty value is like none, and without a domain the others have no effect."""
+    """Parses and checks the ``pyswarm.domain`` labels. Raises InvalidArgument.
+
+    An empty value counts as no label. Without a domain, the other labels are checked but have no effect.
+    """
 
     def read(label: str, parse: Callable[[str], T], default: T) -> T:
         return parse(text) if (text := labels.get(label, "").strip()) else default
@@ -141,7 +152,7 @@ def read_labels(labels: Mapping[str, str]) -> DomainLabels:
 
 
 def parse_domains(text: str) -> dict[Domain, int]:
-    """The domains in a value of ``DOMAIN_LABEL``, each with its port, or 0."""
+    """Parses the value of ``DOMAIN_LABEL`` into its domains, each with its port, or with 0 if it names none."""
     ports: dict[Domain, int] = {}
     for part in _parts(text, "domains"):
         domain, port = parse_domain(part)
@@ -151,7 +162,7 @@ def parse_domains(text: str) -> dict[Domain, int]:
 
 
 def parse_redirects(text: str) -> tuple[str, ...]:
-    """The names in a value of ``DOMAIN_REDIRECT_LABEL``, each once."""
+    """Parses the value of ``DOMAIN_REDIRECT_LABEL`` into its names, each name once."""
     names = []
     for part in _parts(text, "redirects"):
         domain, port = parse_domain(part)
@@ -169,12 +180,12 @@ def _parts(text: str, what: str) -> list[str]:
 
 
 def format_domain(domain: Domain, port: int) -> str:
-    """Reverses `parse_domain`."""
+    """Returns a domain as ``NAME[:PORT][/PATH]``. A port of 0 is left out."""
     return f"{domain.name}:{port}{domain.path}" if port else str(domain)
 
 
 def parse_domain(text: str) -> tuple[Domain, int]:
-    """Normalizes ``NAME[:PORT][/PATH]``. The port is 0 if none is given."""
+    """Parses ``NAME[:PORT][/PATH]`` into a normalized domain and its port, which is 0 if none is given."""
     text = text.strip()
     if "://" in text:
         raise _invalid(text, "give the name without a scheme such as https://")
@@ -189,32 +200,41 @@ def parse_domain(text: str) -> tuple[Domain, int]:
 
 
 def parse_name(text: str) -> str:
-    """Normalizes a name that has no path."""
+    """Checks a domain name without port and path, and returns it in lower-case ASCII without a trailing dot."""
     return _name(text.strip(), text)
 
 
 def is_wildcard(name: str) -> bool:
-    """Whether the name stands for all that have one more label than the rest of it, as in a certificate."""
+    """Returns whether a domain name begins with ``*.``. As in a certificate, the star stands for exactly one
+    label.
+    """
     return name.startswith("*.")
 
 
 def wildcard_of(name: str) -> str:
-    """The wildcard that would cover an exact name; empty for a wildcard, and for a name without a dot."""
+    """Returns the wildcard that covers a name: ``*.example.org`` for ``www.example.org``. Returns "" for a
+    wildcard, and for a name without a dot.
+    """
     parent = name.partition(".")[2]
     return f"*.{parent}" if parent and not is_wildcard(name) else ""
 
 
 def is_private_name(name: str) -> bool:
-    """Whether no public CA can sign the name."""
+    """Returns whether a domain name cannot be in the public DNS, like ``db.internal``, so that no public CA signs
+    it.
+    """
     return "." not in name or name.endswith(_PRIVATE_SUFFIXES)
 
 
 def may_run_proxy(node: Node) -> bool:
-    """Whether the host runs the proxy while some service has a domain."""
+    """Returns whether the node runs the HTTPS proxy when a service has a domain. It does unless its label
+    ``pyswarm.proxy`` is ``false``.
+    """
     return node.spec.labels.get(PROXY_LABEL) != "false"
 
 
 def _name(name: str, given: str) -> str:
+    """Checks and normalizes a domain name. ``given`` is the user's text, which errors quote."""
     star, name = ("*.", name[2:]) if is_wildcard(name) else ("", name)
     if "," in name or len(name.split()) > 1:
         raise _invalid(
@@ -240,7 +260,9 @@ def _name(name: str, given: str) -> str:
 
 
 def _to_ascii(name: str, given: str) -> str:
-    """The name as browsers send it. Python's own codec has IDNA 2003, which turns ``ß`` into another name."""
+    """Encodes an internationalized name in ASCII, as browsers send it. Python's own codec follows IDNA 2003, which
+    turns a name with ``ß`` into another name.
+    """
     import idna  # its tables are large, and few names need them
 
     try:
@@ -250,6 +272,9 @@ def _to_ascii(name: str, given: str) -> str:
 
 
 def _path(path: str, given: str) -> str:
+    """Checks a domain's path, and returns it with a leading and without a trailing slash. ``given`` is the user's
+    text, which errors quote.
+    """
     if not path:
         return ""
     path = path.removesuffix("/")

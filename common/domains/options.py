@@ -20,15 +20,17 @@ _MAPPED_IPV4 = IPv6Network("::ffff:0:0/96")
 
 
 def parse_port(text: str) -> int:
-    """A port of the tasks."""
+    """Parses the number of the port on which a domain's tasks serve HTTP."""
     if not is_number(text) or len(text) > 5 or not 1 <= int(text) <= 65_535:
         raise _invalid("port", text, "it must be a number from 1 to 65535")
     return int(text)
 
 
 def parse_secret_name(option: str, text: str) -> str:
-    """The name of the secret for the option ``certificate`` or ``auth``."""
-    if ":" in text:  # what other proxies take here, and no message should repeat
+    """Checks and returns the name of the secret for the domain option ``certificate`` or ``auth``. A version or
+    ``user:hash`` is refused.
+    """
+    if ":" in text:  # Other proxies take "user:hash" here, which no message should repeat.
         raise InvalidArgument(f"invalid domain {option}: give the name of a secret, not its content")
     if "@" in text:
         raise _invalid(option, text, "give the name of the secret without a version, as the newest one is used")
@@ -36,7 +38,9 @@ def parse_secret_name(option: str, text: str) -> str:
 
 
 def parse_allow(text: str, setting: str = "domain allow") -> tuple[str, ...]:
-    """The networks in CIDR notation, each once. Errors name the ``setting``."""
+    """Parses a list of IP addresses and networks, and returns the networks in CIDR notation, each once. Errors
+    name the ``setting``.
+    """
     parts = text.replace(",", " ").split()
     if not parts:
         raise _invalid_setting(setting, text, "give IP addresses or networks, with commas between them")
@@ -56,14 +60,14 @@ def _network(text: str, setting: str) -> str:
 
 
 def parse_sticky(text: str) -> bool:
-    """Whether clients stay on their task."""
+    """Parses ``true`` or ``false`` for the option that keeps each client on one task."""
     if text.lower() not in ("true", "false"):
         raise _invalid("sticky", text, "it must be true or false")
     return text.lower() == "true"
 
 
 def parse_timeout_s(text: str) -> int:
-    """A duration, rounded up to seconds."""
+    """Parses a domain's timeout, a duration from 1s to 24h, and returns it in seconds, rounded up."""
     try:
         seconds = parse_duration(text) / SECOND_NS
     except ValueError:
@@ -74,21 +78,25 @@ def parse_timeout_s(text: str) -> int:
 
 
 def parse_is_h2c(text: str) -> bool:
-    """Whether the protocol is HTTP/2."""
+    """Parses a domain's protocol, and returns True for ``h2c`` (HTTP/2 without TLS) and False for ``http``."""
     if text.lower() not in ("http", "h2c"):
         raise _invalid("protocol", text, "it must be http, or h2c for HTTP/2 without TLS, as gRPC uses")
     return text.lower() == "h2c"
 
 
 def parse_ignores_errors(text: str) -> bool:
-    """Whether responses with a 5xx status cause no warning."""
+    """Parses whether responses with a 5xx status cause a warning, and returns True for ``ignore`` and False for
+    ``warn``.
+    """
     if text.lower() not in ("warn", "ignore"):
         raise _invalid("errors", text, "it must be warn, or ignore for no warning about 5xx responses")
     return text.lower() == "ignore"
 
 
 def empty_protection(label: str) -> str:
-    """Why one of ``PROTECTION_LABELS`` must not be empty, as it is when a variable was not set."""
+    """Returns the message that refuses one of ``PROTECTION_LABELS`` with an empty value, which happens when a
+    variable was not set.
+    """
     return f"the label {label} is empty, which protects nothing: give it a value, or remove it"
 
 

@@ -1,5 +1,10 @@
-"""What a change does to the requests that needed ``auth`` or ``allow``, and the warnings for it. Pure, and shared
-by the client and the managers."""
+"""Finds the protected domains that a change would expose, and words the warnings. Pure, and shared by the client
+and the managers.
+
+A domain is protected if it has ``auth`` or ``allow``. The proxy sends a request to the longest matching path of
+its exact name, and otherwise to that of the wildcard. So when a protected path loses its service, another service
+might get its requests. Such a path is closed, and answers 403.
+"""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -12,27 +17,33 @@ from pyswarm.common.types import Domain, DomainOptions, ServiceSpec
 
 
 class Site(NamedTuple):
-    """A service's domains. ``service`` is what a message calls it."""
+    """The domains of one service, with their options. ``service`` is what messages call the service."""
 
     service: str
     domains: tuple[Domain, ...]
     options: DomainOptions
 
     def without(self, domains: Collection[Domain]) -> "Site":
-        """The site with only its other domains."""
+        """Returns a copy of the site without the given domains."""
         return self._replace(domains=tuple(domain for domain in self.domains if domain not in domains))
 
 
 def dropped_labels(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
-    """The warning for an update that keeps serving domains, but with less protection."""
+    """Yields a warning if an update removes the ``auth`` or ``allow`` label from a service that still has
+    domains.
+    """
     if lost := lost_protection(before, after):
         labels = " and ".join(lost)
         yield f"the update removes {labels} from service {after.name}: its domains lose that protection"
 
 
 def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
-    """The protected paths of ``before`` that none of ``sites`` has any more, while their name is still served.
-    Below a wildcard that includes a whole name. One whose requests keep the very same protection stays open."""
+    """Returns the protected paths of ``before`` that must answer 403 because none of ``sites`` has them any more,
+    while their domain name is still served.
+
+    A name without a path is closed too if a wildcard covers it. A path stays open if its requests go to a site
+    with exactly the same protection.
+    """
     if not before.options.is_protected:
         return []
     routes = _routes(sites)
@@ -47,7 +58,7 @@ def paths_to_close(before: Site, sites: Collection[Site]) -> list[Domain]:
 
 
 def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
-    """The warning for paths that a change closes."""
+    """Yields one warning which says that these paths answer 403 from now on; nothing if there are none."""
     if domains:
         paths = list(map(str, domains))
         yield (
@@ -57,8 +68,9 @@ def closed_warnings(domains: Sequence[Domain]) -> Iterator[str]:
 
 
 def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
-    """The warnings for the protected paths of a wildcard whose requests an exact name takes, with less
-    protection."""
+    """Yields warnings for the protected paths of a wildcard whose requests go to a site with an exact name and
+    less protection.
+    """
     covered = [
         Domain(name, domain.path)
         for name in names_of(_routes(sites))
@@ -70,8 +82,9 @@ def shadowed_paths(wildcard: Site, sites: Collection[Site]) -> Iterator[str]:
 
 
 def exposed_paths(absent: Site, sites: Collection[Site]) -> Iterator[str]:
-    """The warnings for those domains of ``absent`` whose requests go to another of ``sites``, with less
-    protection."""
+    """Yields warnings for the protected domains of the site ``absent`` whose requests go to another of ``sites``
+    with less protection.
+    """
     if not absent.options.is_protected:
         return
     routes = _routes(sites)
@@ -91,17 +104,21 @@ def _routes(sites: Collection[Site]) -> dict[Domain, Site]:
 
 
 def _serving(domain: Domain, routes: Mapping[Domain, Site]) -> Site | None:
+    """Returns the site that gets the requests for a domain, or None."""
     return next((routes[prefix] for prefix in _prefixes(domain) if prefix in routes), None)
 
 
 def _prefixes(domain: Domain) -> Iterator[Domain]:
-    """The routes that match the domain, in the proxy's order."""
+    """Yields the routes that would match a domain, in the order in which the proxy tries them: from the longest
+    path to the shortest, first for the exact name and then for its wildcard.
+    """
     segments = domain.path.split("/")
     for name in (domain.name, wildcard_of(domain.name)):
         yield from (Domain(name, "/".join(segments[:count])) for count in range(len(segments), 0, -1))
 
 
 def _redirects(site: Site, name: str) -> bool:
+    """Returns whether the site only redirects the requests for this name."""
     return (name if name in names_of(site.domains) else wildcard_of(name)) in site.options.redirects
 
 

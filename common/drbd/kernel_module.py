@@ -15,7 +15,9 @@ _VERSION = re.compile(r"\d+\.\d+\.[\w.+-]+")
 
 
 async def find_drbd() -> DrbdSupport:
-    """Returns what this host has. Does not load the module, which reserves memory."""
+    """Returns the version of this host's DRBD module, and whether DRBD's tools are installed. It does not load the
+    module, which would reserve memory.
+    """
     has_tools = all(find_program(program) for program in ("drbdadm", "drbdsetup", "drbdmeta"))
     return DrbdSupport(_version_in(_status()) or await module_version(os.uname().release), has_tools)
 
@@ -29,7 +31,7 @@ async def module_version(kernel_release: str) -> str:
 
 
 async def load_drbd() -> None:
-    """Loads the module unless it is loaded. Raises FailedPrecondition if this host cannot use DRBD."""
+    """Loads DRBD's kernel module unless it is loaded. Raises FailedPrecondition if this host cannot use DRBD."""
     if error := (await find_drbd()).error:
         raise FailedPrecondition(f"this host cannot use DRBD, as {error}")
     # The daemon's unit may not load modules. systemd has a unit for that purpose.
@@ -47,7 +49,9 @@ def _version_in(text: str) -> str:
 
 
 def _status() -> str:
-    """The first line has the module's version."""
+    """Returns the first line of ``/proc/drbd``, which has the module's version, or "" if the module is not
+    loaded.
+    """
     try:
         with _STATUS_FILE.open(errors="replace") as status:
             return status.readline()

@@ -7,14 +7,16 @@ through the WireGuard tunnel: docs/design/wireguard.md.
 from ipaddress import IPv4Network
 from typing import Final
 
-#: Link-local, like the addresses of the tunnel and of the routing mesh. No network of a swarm may have such.
+#: The hosts' addresses for replication. They are link-local, like those of the tunnel and of the routing mesh, and
+#: no network of a swarm may have such addresses.
 REPLICATION_SUBNET: Final = IPv4Network("169.254.192.0/20")
-#: One for each resource number. They are above those that the swarm publishes and the kernel chooses by default.
+#: One port for each resource number. They are above the ports that the swarm publishes and the kernel chooses by
+#: default.
 REPLICATION_PORTS: Final = range(62000, 63000)
 
 
 def replication_addr(mesh_index: int) -> str:
-    """Returns the address of the node with this ``Node.mesh_index``."""
+    """Returns the address at which DRBD reaches the node with this ``Node.mesh_index``."""
     return str(REPLICATION_SUBNET[mesh_index])
 
 

@@ -1,7 +1,7 @@
 """Whether a node can keep synchronous volumes, and what to install if not. Pure.
 
-Agents report it among their node's plugins. A field would be stored only once the swarm has something else of its
-format, and so be missing when the first synchronous volume is checked.
+Agents report their DRBD among their node's plugins. A new field would be stored only once the swarm has another
+object of that field's format, and so would be missing when the first synchronous volume is checked.
 """
 
 from typing import Final, NamedTuple
@@ -11,13 +11,15 @@ from msgspec.structs import replace
 from pyswarm.common.compatibility.node_formats import PLUGIN_TYPE
 from pyswarm.common.types import Node, NodeDescription, PluginDescription
 
-#: The series in Linux itself. DRBD 9 has other states and commands.
+#: The series of DRBD that is part of Linux itself. DRBD 9 has other states and commands.
 SUPPORTED_SERIES: Final = "8.4"
 _MODULE_PREFIX, _TOOLS = "drbd-module-", "drbd-tools"
 
 
 class DrbdSupport(NamedTuple):
-    """What a host has of DRBD. ``module_version`` is empty without the module, which need not be loaded."""
+    """Says which parts of DRBD a host has installed. ``module_version`` is empty without the kernel module, which
+    need not be loaded.
+    """
 
     module_version: str = ""
     has_tools: bool = False
@@ -43,7 +45,7 @@ class DrbdSupport(NamedTuple):
 
 
 def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> NodeDescription:
-    """Returns the description with what the node has of DRBD."""
+    """Returns the node's description with plugin entries that report its DRBD module and tools."""
     names = [_MODULE_PREFIX + support.module_version] if support.module_version else []
     names += [_TOOLS] if support.has_tools else []
     own = (PluginDescription(type=PLUGIN_TYPE, name=name) for name in names)
@@ -51,7 +53,7 @@ def with_drbd_support(description: NodeDescription, support: DrbdSupport) -> Nod
 
 
 def drbd_support(description: NodeDescription) -> DrbdSupport:
-    """Returns what a node has reported. Earlier releases report nothing."""
+    """Returns the DRBD module and tools that a node has reported. Earlier releases report neither."""
     names = [plugin.name for plugin in description.engine.plugins if plugin.type == PLUGIN_TYPE]
     versions = (name.removeprefix(_MODULE_PREFIX) for name in names if name.startswith(_MODULE_PREFIX))
     return DrbdSupport(next(versions, ""), _TOOLS in names)

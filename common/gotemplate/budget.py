@@ -5,12 +5,14 @@ from pyswarm.common.gotemplate.lex import TemplateError
 MAX_STEPS = 500_000
 #: A step is a word of a template that is evaluated, or this many characters that are read or made.
 CHARS_PER_STEP = 16
-#: Parsing is slower than that.
+#: Parsing is slower than executing, so a step parses only this many characters.
 PARSED_CHARS_PER_STEP = 4
 
 
 class StepBudget:
-    """The steps that one or several templates may take together. Those of a template that fails count too."""
+    """Counts the steps that one or several templates take, and limits their sum. The steps of a template that
+    fails count too.
+    """
 
     __slots__ = ("_spent_steps", "max_steps")
 
@@ -20,11 +22,11 @@ class StepBudget:
 
     @property
     def is_exceeded(self) -> bool:
-        """Whether ``spend`` has raised."""
+        """Whether more than ``max_steps`` were spent, so that ``spend`` has raised an error."""
         return self._spent_steps > self.max_steps
 
     def spend(self, steps: int) -> None:
-        """Raises TemplateError if fewer steps are left."""
+        """Counts these steps, and raises TemplateError if the budget is exceeded with them."""
         self._spent_steps += steps
         if self._spent_steps > self.max_steps:
             raise TemplateError(f"it takes more than {self.max_steps} steps")

@@ -1,4 +1,4 @@
-"""Fills in the blocks of a template. Pure."""
+"""Executes the parsed blocks of a Go template. Pure."""
 
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
@@ -11,12 +11,14 @@ from pyswarm.common.gotemplate.parse import Operand, Pipeline, TemplateBlock
 from pyswarm.common.gotemplate.printf import text_of, type_name
 
 MAX_CHARS = 1_000_000
-#: The most variables at one time. Each use of one looks through them.
+#: The most variables at one time. Each use of a variable searches through all of them.
 MAX_VARIABLES = 100
 
 
 class GoStruct:
-    """Stands for one of Go's structs: asking for a field that it does not have is an error."""
+    """A template value that behaves like a struct in Go: asking for a field that it does not have is an error.
+    ``path`` is where it lies in the data, such as ``.Node``.
+    """
 
     __slots__ = ("fields", "path")
 
@@ -29,7 +31,9 @@ class GoStruct:
 
 
 class RenderResult(NamedTuple):
-    """The filled-in text, and the paths of the fields it was made from, such as ``.Node.ID``."""
+    """The result of executing a template: the text, and the paths of the fields that were read, such as
+    ``.Node.ID``.
+    """
 
     text: str
     read: frozenset[str]
@@ -44,9 +48,11 @@ def execute(
     budget: StepBudget | None = None,
     missing_allowed: bool = False,
 ) -> RenderResult:
-    """Fills in the blocks, with ``functions`` in addition to Go's; raises TemplateError.
+    """Executes a parsed template with ``data``, and returns its text and the fields that it has read. Raises
+    TemplateError.
 
-    A key that a map does not have is an error, or with ``missing_allowed`` has no value.
+    ``functions`` are available in addition to Go's. A key that a map does not have is an error, unless
+    ``missing_allowed`` is set: then it has no value.
     """
     run = _Run(data, {**FUNCTIONS, **functions}, max_chars, budget or StepBudget(), missing_allowed)
     run.all(blocks, data)
@@ -54,14 +60,16 @@ def execute(
 
 
 class _Break(Exception):
-    """Ends a loop at ``{{break}}``."""
+    """Raised at ``{{break}}`` to end a template's ``range`` loop."""
 
 
 class _Continue(Exception):
-    """Ends one round of a loop at ``{{continue}}``."""
+    """Raised at ``{{continue}}`` to end one round of a template's ``range`` loop."""
 
 
 class _Run:
+    """One execution of a template, with its variables, its output so far, and the fields that it has read."""
+
     def __init__(
         self,
         data: Any,
@@ -80,7 +88,9 @@ class _Run:
         self._chars = 0
 
     def all(self, blocks: tuple[TemplateBlock, ...], dot: Any) -> None:
-        """Writes the output of the blocks. The variables that they declare end with them."""
+        """Executes the blocks in order, with ``dot`` as the value of ``.``. The variables that they declare are
+        dropped afterwards.
+        """
         known = len(self._variables)
         try:
             for block in blocks:
@@ -142,7 +152,7 @@ class _Run:
                 break
 
     def _set(self, name: str, value: Any) -> None:
-        """Assigns to the innermost variable of this name."""
+        """Assigns a value to the innermost template variable of this name."""
         for position in range(len(self._variables) - 1, -1, -1):
             if self._variables[position][0] == name:
                 self._variables[position] = (name, value)
@@ -177,7 +187,9 @@ class _Run:
         return self._call(first.value, values)
 
     def _call(self, name: str, values: list[Any]) -> Any:
-        """Pays for the arguments beforehand, so that no single call can take long."""
+        """Calls a template function and returns its result. The size of the arguments is charged to the budget
+        first, so that no single call can take long.
+        """
         for value in values[1:] if _only_looks_up(name, values) else values:
             self._read_whole(value)
         if name == "join" and values and isinstance(values[0], str):
@@ -193,6 +205,7 @@ class _Run:
         return result
 
     def _short(self, name: str, rest: list[Operand], piped: tuple[Any, ...], dot: Any) -> Any:
+        """Evaluates ``and`` or ``or``, and stops at the first argument that decides the result."""
         if not rest and not piped:
             raise TemplateError(f"wrong number of args for {name}: want at least 1 got 0")
         value: Any = None
@@ -240,7 +253,7 @@ class _Run:
         return text_of(value)
 
     def _read_whole(self, value: Any) -> None:
-        """Pays for the size of a value, and notes all fields of a record as read."""
+        """Charges the budget for the size of a value, and notes all fields of a struct in it as read."""
         if isinstance(value, str):
             self._spend(len(value) // CHARS_PER_STEP)
         elif isinstance(value, GoStruct):
@@ -255,7 +268,9 @@ class _Run:
 
 
 def _only_looks_up(function: str, values: list[Any]) -> bool:
-    """Whether the first argument is a map whose size does not matter to the call."""
+    """Returns whether a call of a template function only looks into the map that is its first argument, so that
+    the map's size need not be charged to the budget.
+    """
     return (
         function in ("index", "len", "not")
         and bool(values)

@@ -11,7 +11,9 @@ from pyswarm.common.gotemplate.printf import bytes_of, sprint, sprintf, text_of,
 
 
 def is_true(value: Any) -> bool:
-    """Whether ``if`` takes the value for true, which is when it is not empty."""
+    """Returns whether a template's ``if`` takes the value for true. Only nil, false, 0 and empty strings, maps and
+    lists are false.
+    """
     return value is not None and value is not False and value != 0 and value not in ("", {}, [])
 
 
@@ -39,7 +41,9 @@ def _is_equal(first: Any, other: Any) -> bool:
 
 
 def _order(first: Any, other: Any) -> int:
-    """Negative, 0 or positive as the first is less than, equal to or greater than the other."""
+    """Compares two numbers or two strings as Go does, and returns -1, 0 or 1 as the first is less than, equal to
+    or greater than the other. Raises TemplateError for other or mixed types.
+    """
     kind = _kind(first)
     if kind != _kind(other):
         raise TemplateError("incompatible types for comparison")

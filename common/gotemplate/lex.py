@@ -13,7 +13,9 @@ class TemplateError(Exception):
 
 
 class Token(NamedTuple):
-    """A token of an action. ``spaced``: there is white space before it."""
+    """One token of a template's action, which is the part between ``{{`` and ``}}``. ``spaced`` says whether white
+    space precedes the token.
+    """
 
     kind: str
     text: str
@@ -32,7 +34,7 @@ _TOKEN = re.compile(
     r"|(?P<name>[^\W\d]\w*)"
     r"|(?P<sign>:=|[.=|(),])"
 )
-#: The most words in one action. Parsing takes longer than in proportion to them.
+#: The most tokens in one action. The time for parsing grows faster than their number.
 MAX_WORDS = 1_000
 _COMMENT = re.compile(r"\{\{(- )?/\*.*?\*/( -)?\}\}", re.DOTALL)
 _BLANKS = " \t\r\n"
@@ -60,7 +62,9 @@ def pieces(text: str) -> Iterator[str | list[Token]]:
 
 
 def _action(text: str, position: int) -> tuple[list[Token], int, bool]:
-    """The tokens up to ``}}``, the position after it, and whether to trim the text that follows."""
+    """Splits the action that begins at ``position`` into tokens. Returns the tokens, the position after its
+    ``}}``, and whether to trim the text that follows.
+    """
     if text.startswith("-", position) and text[position + 1 : position + 2] in tuple(_BLANKS):
         position += 1
     tokens: list[Token] = []

@@ -10,14 +10,15 @@ from pyswarm.common.gotemplate.functions import FUNCTIONS
 from pyswarm.common.gotemplate.lex import TemplateError, Token, pieces
 
 MAX_DEPTH = 50
-#: The results for longer texts are not kept, as they would fill the memory.
+#: The longest text whose parsed form is cached. Longer ones would fill the memory.
 MAX_KEPT_CHARS = 8192
 _ESCAPED = re.compile(r'"(?:[^"\\]|\\(?:[abfnrtv\\"]|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}))*"')
 
 
 class Operand(NamedTuple):
-    """``kind`` is constant, dot, variable, function or pipeline; ``fields`` are looked up in it one after the
-    other."""
+    """One operand of a template's command. ``kind`` is constant, dot, variable, function or pipeline. ``fields``
+    are looked up in its value, one after the other.
+    """
 
     kind: str
     value: Any
@@ -25,8 +26,9 @@ class Operand(NamedTuple):
 
 
 class Pipeline(NamedTuple):
-    """Commands, each of which gets the result of the one before. The last result is assigned to the variables
-    ``names``, which are new if ``declares``."""
+    """A template's pipeline: commands, each of which gets the result of the command before. The last result is
+    assigned to the variables ``names``, which are new if ``declares`` is set.
+    """
 
     commands: tuple[tuple[Operand, ...], ...]
     names: tuple[str, ...] = ()
@@ -34,17 +36,20 @@ class Pipeline(NamedTuple):
 
 
 class TemplateBlock(NamedTuple):
-    """``kind`` is text, print, if, with, range, break or continue."""
+    """A node of a parsed template: literal text, or an action. ``kind`` is text, print, if, with, range, break or
+    continue.
+    """
 
     kind: str
     text: str = ""
     pipeline: Pipeline = Pipeline(())
     body: tuple["TemplateBlock", ...] = ()
+    #: The blocks after ``else``.
     other: tuple["TemplateBlock", ...] = ()
 
 
 def parse(text: str) -> tuple[TemplateBlock, ...]:
-    """Parses a text into blocks; raises TemplateError."""
+    """Parses a Go template into blocks, with a cache for short texts. Raises TemplateError."""
     return _kept(text) if len(text) <= MAX_KEPT_CHARS else parse_once(text)
 
 
@@ -72,7 +77,9 @@ class _TemplateParser:
         return blocks
 
     def _blocks(self) -> tuple[tuple[TemplateBlock, ...], list[Token]]:
-        """Parses up to an else or end, and returns its tokens too; without one, up to the end of the text."""
+        """Parses blocks up to the next ``else`` or ``end``, and returns them with the tokens of that action. At
+        the end of the text, the tokens are empty.
+        """
         blocks: list[TemplateBlock] = []
         for piece in self._pieces:
             if isinstance(piece, str):
@@ -139,7 +146,9 @@ class _TemplateParser:
         return Pipeline(commands, tuple(names), declares)
 
     def _names(self, words: list[Token], context: str, *, declares: bool) -> list[str]:
-        """The assigned variables: ``$a`` or, in a range, ``$a, $b``."""
+        """Returns the names of the variables before an assignment's sign: ``$a`` or, in a range, ``$a, $b``.
+        Raises TemplateError for anything else.
+        """
         names = [word.text for word in words if word.kind == "variable"]
         shape = [word.text for word in words if word.kind != "variable"]
         if not names or shape != [","] * (len(names) - 1) or (len(names) > 1 and context != "range"):
@@ -230,7 +239,9 @@ def _complete(command: list[Operand], context: str, *, first: bool) -> tuple[Ope
 
 
 def _unquoted(text: str) -> str:
-    """Evaluates a Go string. Python's literals have all of Go's escapes, and more."""
+    """Returns the value of a quoted Go string literal. Raises TemplateError for an escape that Go does not have,
+    although Python may.
+    """
     if "\\" not in text:
         return text[1:-1]
     try:

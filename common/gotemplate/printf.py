@@ -8,7 +8,7 @@ from typing import Any
 
 from pyswarm.common.gotemplate.lex import TemplateError
 
-#: Go writes an error in place of a greater width or precision.
+#: The greatest width or precision of a verb. A greater one raises TemplateError.
 MAX_WIDTH = 1_000
 _VERB = re.compile(r"%(?P<flags>[-+# 0]*)(?P<width>[0-9]*)(?:\.(?P<precision>[0-9]*))?(?P<verb>.)", re.DOTALL)
 _NUMBERS = "bcdoOqxXU"
@@ -16,7 +16,9 @@ _FLOATS = "eEfFgG"
 
 
 def float_text(value: float, longest: int = 21) -> str:
-    """Formats as ``%v`` does, with an exponent when that is ``longest`` or more."""
+    """Formats a float as Go's ``%v`` does. Scientific notation is used if the exponent is below -4, or at least
+    ``longest``.
+    """
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
     from decimal import Decimal  # imported here, as few templates have such numbers, and commands start faster
@@ -29,7 +31,7 @@ def float_text(value: float, longest: int = 21) -> str:
 
 
 def text_of(value: Any) -> str:
-    """Formats as ``%v`` does."""
+    """Formats any template value as Go's ``%v`` does."""
     if value is None:
         return "<nil>"
     if isinstance(value, bool):
@@ -44,7 +46,9 @@ def text_of(value: Any) -> str:
 
 
 def bytes_of(text: str) -> bytes:
-    """The string as Go has it. Bytes of a secret or config that are not UTF-8 are surrogates in ``text``."""
+    """Encodes a string to the bytes that Go would have. Bytes of a secret or config that are not UTF-8 are
+    surrogates in ``text``, and become those bytes again.
+    """
     return text.encode(errors="surrogateescape")
 
 
@@ -59,8 +63,9 @@ def sprint(values: tuple[Any, ...]) -> str:
 
 
 def sprintf(form: str, values: tuple[Any, ...]) -> str:
-    """Fills in the verbs of ``form``. Raises TemplateError for what is not supported, rather than writing
-    something that Go would not."""
+    """Formats values as Go's ``Sprintf`` does. Raises TemplateError for a format that is not supported, rather
+    than writing something that Go would not.
+    """
     parts: list[str] = []
     left = list(values)
     end = 0
@@ -81,7 +86,7 @@ def sprintf(form: str, values: tuple[Any, ...]) -> str:
 
 
 def type_name(value: Any) -> str:
-    """The name of the value's type in Go."""
+    """Returns the name of the Go type that a template value stands for."""
     if value is None:
         return "nil"
     if isinstance(value, Mapping):
@@ -92,6 +97,7 @@ def type_name(value: Any) -> str:
 
 
 def _written(match: re.Match[str], value: Any) -> str:
+    """Formats one value for the verb that ``match`` has found in a format, with its flags, width and precision."""
     flags, verb = match["flags"], match["verb"]
     if verb in "*[":
         raise TemplateError("* and [ are not supported in a format")

@@ -8,8 +8,9 @@ import msgspec
 
 #: RFC 1918.
 PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))
-#: Also carrier-grade NAT, which Tailscale uses, and IPv6's unique local addresses. The standard library's
-#: ``is_global`` would exclude the ranges for documentation too, which stand for public addresses in labs.
+#: The private networks, and also carrier-grade NAT, which Tailscale uses, and IPv6's unique local addresses. The
+#: standard library's ``is_global`` would exclude the ranges for documentation too, which stand for public
+#: addresses in labs.
 _NOT_PUBLIC = (*PRIVATE_NETWORKS, ip_network("100.64.0.0/10"), ip_network("fc00::/7"))
 #: Interfaces of containers and of the overlay, through which no other host reaches this one.
 _LOCAL_PREFIXES = ("docker", "br-", "veth", "psw", "virbr", "lxc", "cni", "flannel")
@@ -23,7 +24,9 @@ class HostAddress(msgspec.Struct, frozen=True):
 
 
 def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
-    """Returns the usable addresses in the output of ``ip -j addr``, in its order."""
+    """Returns the IPv4 addresses at which other hosts may reach this host, from the output of ``ip -j addr`` and
+    in its order.
+    """
     return tuple(
         HostAddress(interface, info["local"])
         for interface, info in _outward(links)
@@ -32,7 +35,9 @@ def candidates(links: Sequence[dict[str, Any]]) -> tuple[HostAddress, ...]:
 
 
 def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
-    """Returns the public addresses in the output of ``ip -j addr``, without those of IPv6 that do not last."""
+    """Returns the public addresses in the output of ``ip -j addr``, without temporary and deprecated IPv6
+    addresses.
+    """
     return tuple(
         info["local"]
         for _, info in _outward(links)
@@ -41,27 +46,32 @@ def public_candidates(links: Sequence[dict[str, Any]]) -> tuple[str, ...]:
 
 
 def is_local_interface(name: str) -> bool:
-    """Whether the interface leads only to containers or virtual machines of its host."""
+    """Returns whether an interface's name shows that it leads only to containers or virtual machines of its
+    host.
+    """
     return name.startswith(_LOCAL_PREFIXES)
 
 
 def is_local(addr: str) -> bool:
-    """Whether the address means something only on its host or link."""
+    """Returns whether an IP address is a loopback or link-local address."""
     ip = ip_address(addr)
     return ip.is_loopback or ip.is_link_local
 
 
 def is_private(addr: str) -> bool:
-    """Whether the address is in ``PRIVATE_NETWORKS``."""
+    """Returns whether an IP address is in one of the private IPv4 networks of RFC 1918."""
     return any(ip_address(addr) in network for network in PRIVATE_NETWORKS)
 
 
 def is_public(addr: str) -> bool:
-    """Whether the internet may route the address."""
+    """Returns whether the internet may route an IP address."""
     return not is_local(addr) and not any(ip_address(addr) in network for network in _NOT_PUBLIC)
 
 
 def _outward(links: Sequence[dict[str, Any]]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yields each address entry in the output of ``ip -j addr`` with the name of its interface, except for
+    interfaces that lead only to containers or virtual machines.
+    """
     for link in links:
         if link.get("ifname") and not is_local_interface(link["ifname"]):
             for info in link.get("addr_info", ()):

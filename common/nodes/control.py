@@ -1,4 +1,4 @@
-"""What the gateway needs of the node it runs on. The daemon implements it."""
+"""The interface through which the gateway controls the node that it runs on. The daemon implements it."""
 
 from typing import Protocol
 
@@ -9,8 +9,9 @@ from pyswarm.common.types.image import ImageFilter, ImagesPruned, RemovalCheck
 
 
 class NodeInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """``local_state`` is Docker's LocalNodeState: inactive, pending, active, locked or error."""
+    """The local node's identity and its membership in a swarm, as ``docker info`` shows them."""
 
+    #: Docker's LocalNodeState: inactive, pending, active, locked or error.
     local_state: str = "inactive"
     node_id: str = ""
     cluster_id: str = ""
@@ -66,30 +67,41 @@ class JoinOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AttachOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a container that is about to be created or connected: its network (id or name), its address
-    (empty: any), its ``names`` (its own, which may be empty, then aliases), and the servers that it asks for names
-    outside the cluster. ``egress``: it also needs the network that leads out of the host, unless its network is
-    internal. ``container_id`` is set if it exists already. ``hostname`` is empty if the engine chooses it."""
+    """A request to attach a standalone container to an overlay network. The container is about to be created or
+    connected.
+    """
 
+    #: The network's ID or name.
     network: str
+    #: The wanted address; empty for any.
     addr: str = ""
+    #: The container's own name, which may be empty, and then its aliases.
     names: tuple[str, ...] = ()
+    #: The servers that the container asks for names outside the cluster.
     nameservers: tuple[str, ...] = ()
+    #: Whether the container also needs the egress bridge, unless its network is internal.
     egress: bool = False
+    #: Set if the container exists already.
     container_id: str = ""
+    #: Empty if the engine chooses it.
     hostname: str = ""
 
 
 class ContainerAttachment(msgspec.Struct, frozen=True, kw_only=True):
-    """What a container gets: ``network`` and ``egress`` are the engine's names of networks, the second empty
-    without an egress bridge; ``addr`` has no mask, and ``mac`` belongs to it. ``nameservers`` are for the
-    container, in this order."""
+    """The networks, addresses and nameservers that were reserved for a standalone container on an overlay
+    network.
+    """
 
+    #: Identifies the attachment for ``NodeControl.detach``.
     place_id: str
+    #: The engine's name for the network.
     network: str
+    #: The IP address, without a mask.
     addr: str
     mac: str
+    #: The container's nameservers, in this order.
     nameservers: tuple[str, ...]
+    #: The engine's name for the egress bridge; empty if the container gets none.
     egress: str = ""
 
 
@@ -98,7 +110,7 @@ class NodeControl(Protocol):
     user."""
 
     async def info(self) -> NodeInfo:
-        """The present state of this node."""
+        """Returns this node's identity and its present membership in a swarm."""
         ...
 
     async def init(self, options: InitOptions) -> str:
@@ -111,12 +123,15 @@ class NodeControl(Protocol):
         ...
 
     async def join(self, options: JoinOptions) -> NodeInfo:
-        """Joins the cluster the token belongs to; returns once certified and started."""
+        """Joins the cluster to which the token belongs. Returns once the node has its certificate and has
+        started.
+        """
         ...
 
     async def advertise(self, addr: str) -> str:
-        """Lets other nodes reach this node's manager at ``addr`` or, if empty, at the address that the host has
-        now. Returns the address once the leader knows it."""
+        """Changes the address at which other nodes reach this node's manager to ``addr`` or, if that is empty, to
+        the address that the host has now. Returns the address once the leader knows it.
+        """
         ...
 
     async def leave(self, force: bool) -> tuple[str, ...]:
@@ -127,16 +142,17 @@ class NodeControl(Protocol):
         ...
 
     async def unlock(self, key: str) -> None:
-        """Opens this host's manager with the unlock key; returns once it runs."""
+        """Unlocks this host's manager with the unlock key, and returns once the manager runs."""
         ...
 
     async def network_map(self, ref: str) -> NetworkMap:
-        """The names and hosts behind the addresses of a network, as this host knows them."""
+        """Returns the names and hosts behind the addresses of a network, as this host knows them."""
         ...
 
     async def prune_images(self, wanted: ImageFilter) -> ImagesPruned | None:
-        """Prunes this host's images, and spares those that services need. Returns None, having done nothing, if
-        they need none."""
+        """Prunes this host's images, except for those that services need. If services need no image, does nothing
+        and returns None.
+        """
         ...
 
     async def check_image_removal(self, ref: str) -> RemovalCheck:

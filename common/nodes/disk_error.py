@@ -1,12 +1,14 @@
 """How a node reports that it cannot write its task state to disk.
 
-The text replaces an engine error in the node's description, which managers of all releases act on. Its
-beginning tells the two apart.
+The text takes the place of an engine error in the node's description, because managers of all releases act on that
+field. The beginning of the text tells the two errors apart.
 """
 
 DISK_NOT_WRITABLE = "disk not writable"
 
 
 def disk_error(reason: str) -> str:
-    """The message for users."""
+    """Returns the message which tells users that a node starts no tasks, because its disk is not writable for this
+    reason.
+    """
     return f"{DISK_NOT_WRITABLE}: {reason}, so this node starts no tasks; running ones continue"

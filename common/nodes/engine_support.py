@@ -22,7 +22,8 @@ PLAIN_TMPFS_OPTION: Final = re.compile(r"(no)?exec|[ug]id=[0-9]+")
 
 _NO_OPTIONS = HostOptions()
 _LACKS_PREFIX, _CPUS_PREFIX = "no-", "cpus-"
-#: Short enough to be stored whole, and with numbers that make small sets.
+#: Matches a list of CPUs that is short enough to be stored whole, and whose numbers are small enough to be
+#: expanded into a set.
 _CPU_LIST = re.compile(r"\d{1,4}(-\d{1,4})?(,\d{1,4}(-\d{1,4})?){0,99}", re.ASCII)
 _API = re.compile(r"(\d{1,4})\.(\d{1,4})", re.ASCII)
 
@@ -43,7 +44,9 @@ NOT_WITH_USERNS: Final = ("privileged", "pid=host", "network=host")
 
 
 class EngineNeeds(NamedTuple):
-    """What a task asks of its engine that not every host has."""
+    """The options of a task that not every host's engine or kernel supports, with the task's cpuset and CPU
+    limit.
+    """
 
     options: tuple[str, ...] = ()
     cpuset: str = ""
@@ -51,11 +54,12 @@ class EngineNeeds(NamedTuple):
 
 
 def needs_of(spec: TaskSpec) -> EngineNeeds:
-    """What tasks of ``spec`` need."""
+    """Returns what tasks of ``spec`` need of their host's engine and kernel, as far as hosts differ in that."""
     return EngineNeeds(tuple(_options(spec)), spec.pyswarm.cpuset_cpus, spec.resources.limits.nano_cpus)
 
 
 def _options(spec: TaskSpec) -> Iterator[str]:
+    """Yields the name of each option of a task that some hosts do not support."""
     resources, container, host = spec.resources, spec.container_spec, spec.pyswarm
     if resources.limits.nano_cpus:
         yield "limit-cpu"
@@ -103,12 +107,14 @@ def _mount_options(mount: Mount) -> Iterator[str]:
 
 
 def with_lacking(description: NodeDescription, options: Iterable[str]) -> NodeDescription:
-    """Returns the description with the options that the host lacks."""
+    """Returns the node's description with a plugin entry for each option that its host does not support."""
     return _with_plugins(description, [_LACKS_PREFIX + option for option in options])
 
 
 def with_cpuset(description: NodeDescription, cpus: str) -> NodeDescription:
-    """Returns the description with the CPUs that a cpuset may name on the host, if they are known."""
+    """Returns the node's description with a plugin entry for the CPUs that a cpuset may name on its host, if they
+    are known.
+    """
     return _with_plugins(description, [_CPUS_PREFIX + cpus] if _CPU_LIST.fullmatch(cpus) else [])
 
 
@@ -118,7 +124,9 @@ def _with_plugins(description: NodeDescription, names: list[str]) -> NodeDescrip
 
 
 def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
-    """Why a node cannot meet the needs, and what to do; empty if it can, as far as it has told."""
+    """Returns why a node cannot run a task with these needs, and what to do. Returns "" if nothing that the node
+    has reported speaks against it.
+    """
     engine = description.engine
     api = _API.fullmatch(engine.api_version)
     if api and (found := too_old(needs, (int(api[1]), int(api[2])), engine.engine_version)):
@@ -137,7 +145,9 @@ def refusal(needs: EngineNeeds, description: NodeDescription) -> str:
 
 
 def too_old(needs: EngineNeeds, api: Api, engine_version: str) -> str:
-    """Names the first option that needs a newer API than ``api``, which would ignore it; otherwise empty."""
+    """Returns a message about the first needed option that an engine with this API version would ignore because it
+    is too old, or "".
+    """
     for option in needs.options:
         needed, release = _NEEDS_ENGINE.get(option, (api, ""))
         if api < needed:
@@ -147,7 +157,9 @@ def too_old(needs: EngineNeeds, api: Api, engine_version: str) -> str:
 
 
 def unsupported_message(options: list[str]) -> str:
-    """Says that a node lacks ``options``, with the usual cause where there is one."""
+    """Returns the message that a node's kernel or engine does not support ``options``, with the usual cause where
+    there is one.
+    """
     if options[0] in NOT_WITH_USERNS:
         return f"this node's engine refuses {', '.join(options)}, as it runs with userns-remap"
     message = f"this node's kernel does not support {', '.join(options)}"

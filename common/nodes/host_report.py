@@ -12,9 +12,10 @@ import sys
 
 from pyswarm.common.errors import Unavailable
 
-#: More than the script's own timeouts together.
+#: How long the script may run, which is more than its own timeouts together.
 TIMEOUT_S = 45.0
-#: Together less than a node may send as one answer.
+#: The limits for the daemon's log and for each other file. Together they are less than a node may send as one
+#: answer.
 _LOG_BYTES, _OTHER_BYTES = 2_000_000, 200_000
 _HEADING = "--- pyswarm support: "
 
@@ -56,7 +57,9 @@ def report_script(run_dir: str, *pyswarm: str) -> str:
 
 
 def collect_report(run_dir: str) -> bytes:
-    """Returns the report of this host. Blocks. Raises Unavailable."""
+    """Runs the script that collects this host's part of ``pyswarm support``, and returns its output, which is
+    partial after a timeout. Blocks. Raises Unavailable if the script cannot be started.
+    """
     argv = ["sh", "-c", report_script(os.path.abspath(run_dir), sys.executable, "-P", "-m", "pyswarm.cli.main")]
     try:
         done = subprocess.run(
@@ -70,11 +73,13 @@ def collect_report(run_dir: str) -> bytes:
 
 
 def files_in(report: str) -> dict[str, str]:
-    """Splits a report into its files, without the empty ones. A host cannot choose their names."""
+    """Splits a host's report into the text of each file, by name, without the empty files. Only the known names
+    count, so a host cannot choose a name.
+    """
     _, *parts = re.split(f"^{_HEADING}({'|'.join(map(re.escape, _FILES))})\n", report, flags=re.MULTILINE)
     return {name: text for name, text in zip(parts[::2], parts[1::2], strict=True) if text.strip()}
 
 
 def hostname_in(files: dict[str, str]) -> str:
-    """Returns the name of the host whose files these are."""
+    """Returns the hostname in the files of a host's report, or ""."""
     return files.get("system.txt", "").partition("\n")[0]

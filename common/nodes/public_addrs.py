@@ -1,8 +1,8 @@
 """The addresses at which clients and certificate authorities reach a node. Pure.
 
-A node reports those of its configuration, or else of its interfaces, among its plugins, which managers of every
-release store. Behind 1:1 NAT a host cannot see its public address, so ``swarm create`` records the one that SSH
-has used in a label.
+A node reports the public addresses of its configuration, or else of its interfaces, among its plugins, which
+managers of every release store. Behind 1:1 NAT a host cannot see its public address, so ``swarm create`` records
+the address that SSH has used in a label.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,7 +22,9 @@ _PREFIX = "public-"
 
 
 def parse_public_addr(text: str) -> str:
-    """Normalizes an address. Raises ValueError, whose text says what it must be."""
+    """Returns an IP address in its normalized spelling. Raises ValueError, whose text says what it must be, unless
+    it can be a host's address.
+    """
     with suppress(ValueError):
         addr = ip_address(text.strip())
         if "%" not in text and not (addr.is_unspecified or addr.is_multicast):
@@ -43,18 +45,20 @@ def check_public_addr_label(value: str) -> None:
 
 
 def with_public_addrs(description: NodeDescription, addrs: Iterable[str]) -> NodeDescription:
-    """The description with the addresses that the host knows by itself."""
+    """Returns the node's description with a plugin entry for each public address that its host knows by itself."""
     own = [PluginDescription(type=PLUGIN_TYPE, name=_PREFIX + addr) for addr in addrs][:MAX_PUBLIC_ADDRS]
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, *own)))
 
 
 def is_public_addr(plugin: PluginDescription) -> bool:
-    """Whether ``with_public_addrs`` has added the plugin."""
+    """Returns whether an entry in a node's list of plugins reports a public address."""
     return plugin.type == PLUGIN_TYPE and plugin.name.startswith(_PREFIX)
 
 
 def public_addrs(node: Node) -> list[str]:
-    """The node's public addresses: IPv4 before IPv6, and the label's last, as it may be outdated."""
+    """Returns the node's public addresses, IPv4 before IPv6. Within each version, the addresses of the node's
+    label come last, as the label may be outdated.
+    """
     labelled = _parts(node.spec.labels.get(PUBLIC_ADDR_LABEL, ""))
     reported = [
         each.name.removeprefix(_PREFIX) for each in node.description.engine.plugins if is_public_addr(each)
@@ -63,7 +67,7 @@ def public_addrs(node: Node) -> list[str]:
 
 
 def known_addrs(node: Node) -> set[str]:
-    """All addresses by which a DNS record may name the node."""
+    """Returns all addresses by which a DNS record may name the node."""
     return {node.status.addr, node.underlay_addr, node.data_path_addr, *public_addrs(node)} - {""}
 
 
@@ -72,7 +76,9 @@ def _parts(value: str) -> list[str]:
 
 
 def _valid(texts: Iterable[str]) -> Iterator[str]:
-    """Managers of earlier releases store any label, and a node may report anything."""
+    """Yields the valid addresses among ``texts``, normalized. Invalid ones occur because managers of earlier
+    releases store any label, and a node may report anything.
+    """
     for text in texts:
         with suppress(ValueError):
             yield parse_public_addr(text)

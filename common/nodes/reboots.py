@@ -11,22 +11,24 @@ _PLUGIN = PluginDescription(type=PLUGIN_TYPE, name="reboot-required")
 
 
 def with_reboot_required(description: NodeDescription, is_required: bool) -> NodeDescription:
-    """Returns the description, which says so if the host asks for a reboot."""
+    """Returns the node's description, with a plugin entry added if its host asks for a reboot."""
     if not is_required:
         return description
     return replace(description, engine=replace(description.engine, plugins=(*description.engine.plugins, _PLUGIN)))
 
 
 def requires_reboot(node: Node) -> bool:
-    """Whether the node's host asks for a reboot."""
+    """Returns whether the node has reported that its host asks for a reboot."""
     return _PLUGIN in node.description.engine.plugins
 
 
 def is_rebooting(node: Node) -> bool:
-    """Whether ``node reboot`` has begun with the node, and has not finished."""
+    """Returns whether ``node reboot`` has begun with the node, and has not finished."""
     return REBOOT_LABEL in node.spec.labels
 
 
 def is_retiring(node: Node) -> bool:
-    """Whether the node is drained, and may not return. One that is only rebooted keeps its copies of data."""
+    """Returns whether the node is drained for another reason than ``node reboot``, and so may never return. A node
+    that is only rebooted keeps its copies of data.
+    """
     return node.spec.availability is NodeAvailability.DRAIN and not is_rebooting(node)
